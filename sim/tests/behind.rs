@@ -13,6 +13,7 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
+use crate::outcomes::forget_other;
 
 type Count = Tally<true>;
 
@@ -206,6 +207,7 @@ fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
     let mut all = Machines::new(&[""; 3]);
     let _fold = found(&mut all);
     all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    forget_other(&mut all, 1);
     all.append(1);
     let mesh = all.node(1);
     all.on(1, async move {
@@ -222,7 +224,7 @@ fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
     all.run_for(50 * MS);
     disk.worsen(0, &DiskFault::Slow(secs(6)));
     let log = all.log(1);
-    all.on(1, async move { log.forget_fold("other") });
+    all.on(1, async move { log.forget_events("other") });
     all.run_for(10 * MS);
     disk.mend(0);
     all.crash(0);

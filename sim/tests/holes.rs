@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use net_proto::storage::StoreOp;
 use net_sdk::fold::Fold;
-use net_sdk::log::{LogError, ReplicaFailure};
+use net_sdk::log::{Entry, LogError, ReplicaFailure, Start};
 use net_sim::LinkConfig;
 
 use crate::common::machines::{Machines, id};
@@ -570,4 +570,40 @@ fn a_voter_whose_file_is_removed_while_it_runs_still_gives_the_records_of_the_ne
     all.open([0], |log| log.keep(16 * KEEP));
     let found = read(&mut all, 0, &written);
     assert!(!found.contains(&written[0]) && found.ends_with(&written[70..]), "{found:?}");
+}
+
+/// All have forgotten in which term it was written.
+#[test]
+fn a_record_that_was_lost_thousands_of_terms_ago_costs_a_new_member_no_other() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..2, |log| log.voters((0..2).map(id)));
+    let log = all.log(0);
+    for round in 0..22 {
+        let log = log.clone();
+        all.on(0, async move {
+            log.append(format!("order {round:02}")).unwrap().await.unwrap();
+            for term in 0..100 {
+                log.elect(id(term % 2)).await.unwrap();
+            }
+        });
+    }
+    members(&mut all, 0, &[0]);
+    all.run_for(secs(2));
+    all.crash(1);
+    restart_damaged(&mut all, 0, &["order 00"]);
+    all.open([2], |log| log.existing());
+    members(&mut all, 0, &[2]);
+    let log = all.log(2);
+    let found = all.on(2, async move {
+        let (last, mut tail, mut found) = (log.latest().await.unwrap(), log.tail(Start::At(1)), 0);
+        loop {
+            if let Entry::Record(record) = tail.next().await.unwrap() {
+                found += 1;
+                if record.position == last {
+                    return found;
+                }
+            }
+        }
+    });
+    assert_eq!(found, 21);
 }

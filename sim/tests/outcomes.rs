@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use net_proto::storage::StoreOp;
+use net_sdk::channel::Why;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError};
 use net_sdk::log::{Entry, LogError, Stall, Start};
-use net_sdk::{Guard, Net, Right, rt};
+use net_sdk::{ChannelError, Guard, Net, Right, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id};
@@ -482,16 +483,58 @@ fn a_channel_that_has_begun_behind_hidden_records_outlives_a_restart() {
     }
 }
 
-#[test]
-fn a_fold_for_which_no_records_would_be_kept_does_not_open() {
-    let mut all = three(KEEP);
-    let log = all.log(0);
-    let opened = all.on(0, async move {
-        (0..255).for_each(|n| log.forget_fold(&format!("old-{n}")));
-        rt::sleep(secs(30)).await;
-        log.fold::<Tally<false>>().await.map(drop)
+/// The log has had a channel `other`, and has forgotten it.
+pub fn forget_other(all: &mut Machines, host: u32) {
+    let (mesh, log) = (all.node(host), all.log(host));
+    all.on(host, async move {
+        drop(mesh.channel("other").on(&log).open().await.unwrap());
+        rt::sleep(secs(2)).await;
+        log.forget_events("other");
+        rt::sleep(secs(2)).await;
     });
-    assert_eq!(opened, Err(FoldError::TooMany { name: Tally::<false>::NAME }));
+}
+
+/// What becomes of a channel and of a fold that are opened on machine 0.
+fn open_both(all: &mut Machines) -> (Result<(), ChannelError>, Result<(), FoldError>) {
+    let (mesh, log) = (all.node(0), all.log(0));
+    all.on(0, async move {
+        (mesh.channel("plant/*").on(&log).open().await.map(drop), log.fold::<Tally<true>>().await.map(drop))
+    })
+}
+
+#[test]
+fn no_name_and_no_fold_opens_for_which_no_records_would_be_kept() {
+    for records in [0, 100] {
+        let mut all = Machines::new(&[""]);
+        all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+        forget_other(&mut all, 0);
+        write(&mut all, records, MS);
+        all.crash(0);
+        let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
+        let note = names(&disk).into_iter().find(|it| it.ends_with("forgotten")).unwrap();
+        (1..255).for_each(|n| disk.put(&note.replace("events", &format!("old-{n}")), b""));
+        all.start(0);
+        all.open([0], |log| log.keep(KEEP));
+        let (channel, fold) = open_both(&mut all);
+        assert!(matches!(channel, Err(ChannelError::Open { why: Why::Full, .. })), "{channel:?}");
+        assert_eq!(fold, Err(FoldError::TooMany { name: Tally::<true>::NAME }));
+    }
+}
+
+#[test]
+fn it_costs_nothing_to_forget_names_that_never_were() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    all.on(0, async move {
+        log.forget_events("plant/*");
+        (0..255).for_each(|n| log.forget_fold(&format!("old-{n}")));
+    });
+    write(&mut all, 100, MS);
+    all.crash(0);
+    all.start(0);
+    all.open([0], |log| log.keep(KEEP));
+    assert!(matches!(open_both(&mut all), (Ok(()), Ok(()))));
 }
 
 #[test]
@@ -638,5 +681,49 @@ fn a_state_that_is_known_from_another_member_waits_for_its_snapshot_too() {
     all.on(1, async move {
         let state = log.fold::<Tally<false>>().await.unwrap();
         assert_eq!(state.through(log.latest().await.unwrap()).await.unwrap().0, 100);
+    });
+}
+
+#[test]
+fn a_name_that_was_forgotten_opens_only_with_a_snapshot_of_what_it_found_in_memory() {
+    for is_last_forgotten in [false, true] {
+        let mut all = three(KEEP);
+        let open = |all: &mut Machines, host: u32| {
+            let (mesh, log) = (all.node(host), all.log(host));
+            all.on(host, async move { mesh.channel("plant/*").on(&log).open().await.unwrap() })
+        };
+        let (channel, log) = (open(&mut all, 0), all.log(0));
+        write(&mut all, if is_last_forgotten { 100 } else { 0 }, MS);
+        all.on(0, async move {
+            drop(channel);
+            rt::sleep(secs(2)).await;
+            log.forget_events("plant/*");
+            rt::sleep(secs(2)).await;
+        });
+        write(&mut all, if is_last_forgotten { 0 } else { 100 }, MS);
+        for host in 0..3 {
+            all.world.disk(host, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(100 * MS));
+        }
+        let _channel = open(&mut all, 0);
+        (0..3).for_each(|host| all.crash(host));
+        (1..3).for_each(|host| all.start(host));
+        all.open(1..3, |log| log.keep(KEEP));
+        drop(open(&mut all, 1));
+    }
+}
+
+/// Nobody has its first records, so nobody makes a snapshot for them.
+#[test]
+fn a_state_that_does_without_removed_records_holds_up_no_change_of_the_voters() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    write(&mut all, 100, MS);
+    all.crash(0);
+    all.start(0);
+    all.open(0..2, |log| log.existing());
+    let log = all.log(0);
+    all.on(0, async move {
+        let _state = rt::timeout(secs(5), log.fold::<Tally<true>>()).await.unwrap().unwrap();
+        log.members([id(0), id(1)]).await.unwrap();
     });
 }

@@ -387,19 +387,6 @@ fn the_last_events_of_a_channel_do_not_overtake_those_that_have_to_be_appended_a
 }
 
 #[test]
-fn a_log_that_trims_takes_no_name_whose_events_it_would_not_keep() {
-    let mut all = Machines::new(&[""]);
-    all.open([0], |log| log.voters([id(0)]).keep(256 << 10));
-    let (mesh, log) = (all.node(0), all.log(0));
-    all.on(0, async move {
-        (0..255).for_each(|n| log.forget_fold(&format!("z{n}")));
-        rt::sleep(secs(30)).await;
-        let opened = mesh.channel("plant/*").on(&log).open().await;
-        assert!(matches!(opened, Err(ChannelError::Open { why: Why::Full, .. })), "{opened:?}");
-    });
-}
-
-#[test]
 fn a_member_that_begins_with_a_snapshot_knows_which_jobs_are_done() {
     let mut all = trimming();
     let open = |all: &mut Machines, host: u32| {

@@ -668,7 +668,7 @@ impl ReplicatedLog {
         if let Ok(status) = rt::first(self.group.until(is_enough), pause(&self.mesh, FETCH)).await {
             return status.map(drop);
         }
-        let why = "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them";
+        let why = "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them, or forget folds that are over";
         Err(LogError::Members(why.into()))
     }
 

@@ -209,6 +209,13 @@ bugs! {
     PreferRestarts: "the wait for the preferred voter begins anew each time that somebody names it",
     MemoryTrusted: "a new state needs no snapshot of removed records which it has found in memory",
     CallersHold: "calls of other nodes keep a log open that its program has dropped",
+    UnmadeIgnored: "a new voter lacks no snapshot as long as nobody has made it",
+    OneDiskTrusted: "a new state opens as soon as its own member has a snapshot of the records that all have removed",
+    DamageEndsSearch: "a new archive does without all that an old one has behind a damaged record",
+    ReadsUnwatched: "a leader stays though its disk hangs in a read for a follower",
+    TermsPileUp: "terms follow each other without end of which no disk says that they are committed",
+    VoteOvertaken: "a voter that still writes its vote lets one with a faster disk begin the next election",
+    VotesDropped: "a candidate that has run out of patience does not count the votes that still come",
     SnapshotUnawaited: "a change of the voters is done though the new ones lack a snapshot",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",

@@ -394,7 +394,8 @@ impl Log {
     /// On a replicated log it also waits until a majority of the voters keeps those records, unless this node has seen that since it opened
     /// the log. If it fails as records were removed, no member keeps any more for it than before; if it is dropped, they may. It does not wait for records
     /// that this copy has not seen committed, not even for this node's own: go [through](Folded::through) the latest position for those.
-    /// If the copy has removed records and holds no snapshot with them, it waits up to 30 s for its disk to take one, and else warns.
+    /// If this copy, or half of the voters, have removed records and hold no snapshot with them, it waits up to 30 s until they do, and else warns:
+    /// [`Status::fragile_folds`](crate::log::Status::fragile_folds) shows when a majority has one.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         let fold = self.fold_alone().await?;
         self.keep_for(&fold).await?;
@@ -449,7 +450,7 @@ impl Log {
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
     /// a [gap](FoldError::Gap). The other members of a replicated log hear of it, and drop its snapshots. But while one that this node can
     /// talk to has the fold open, only this node's own claim ends, with a warning: `status().folds` goes on showing the fold.
-    /// It also comes back if a member has a snapshot with records that this copy lacks, so wait for `latest` first.
+    /// It also comes back if a member has a snapshot with records that this copy lacks, and stays if this member has not heard of it yet: so wait for `latest` first.
     /// While it is open on this node, this only warns.
     pub fn forget_fold(&self, name: &str) {
         if self.follower(name).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(name)) {

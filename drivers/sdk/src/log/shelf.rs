@@ -31,8 +31,8 @@ pub(crate) enum Ask {
     /// No member is to remove records that are not in a snapshot of it. The channel gets something if the log has too many folds for that,
     /// and is else closed.
     Need(String, Sender<()>),
-    /// The channel gets something if the log has room for such a fold, and has never had one; else it is closed.
-    IsNew(String, Sender<()>),
+    /// Whether the log has ever had such a fold.
+    Knows(String, Sender<Known>),
     /// It needs none any more, unless another member has it open; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
@@ -62,6 +62,15 @@ pub(crate) enum Ask {
     Align(u64),
     /// The channel is closed when all that was asked before has had its turn.
     Flush(Sender<()>),
+}
+
+/// Whether this copy, or anybody whom it hears, has ever needed records for a fold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Known {
+    Yes,
+    No,
+    /// No, and it has as many as it can.
+    NoPlace,
 }
 
 /// The snapshots of a replicated log.
@@ -147,6 +156,10 @@ pub(crate) struct Shortage {
     pause: Duration,
     /// The first position that the last one lacks.
     next: u64,
+}
+
+fn is_fragile(status: &Status, name: &str) -> bool {
+    status.fragile_folds.iter().any(|fold| fold == name) && !net_proto::planted!(OneDiskTrusted)
 }
 
 async fn not_before(at: rt::Instant) {
@@ -299,9 +312,11 @@ impl Shelf {
         _ = self.asks.try_send(ask);
     }
 
-    /// Whether the log could have such a fold, and nobody whom this copy has heard ever needed records for it.
-    pub async fn is_new(&self, name: &str) -> bool {
-        self.affirms(|answer| Ask::IsNew(name.into(), answer)).await
+    /// A log that has ended says yes.
+    pub async fn knows(&self, name: &str) -> Known {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::Knows(name.into(), answer));
+        answered.recv().await.unwrap_or(Known::Yes)
     }
 
     /// For those that are answered by something in a channel, or by its end.
@@ -386,7 +401,7 @@ impl Shelf {
 
     /// Has a fold of this node make a snapshot with all records that the copy has removed, unless there is one. A fold that is new may have
     /// found those in memory, and nothing else would have them after a restart. False: it has all of them, and no snapshot came of it.
-    pub async fn make_up(&self, name: &str) -> bool {
+    pub async fn cover_gone(&self, name: &str) -> bool {
         let gone = self.group.gone();
         if self.covers(name) >= gone || !self.makes(name) || net_proto::planted!(MemoryTrusted) {
             return true;
@@ -395,10 +410,30 @@ impl Shelf {
         self.make(name, 1..gone + 1, Losses::default()).await || is_short()
     }
 
-    /// The same as the last step of an opening, which does not wait for ever: the disk may refuse the snapshot, or the state fit none.
+    /// Whether this copy and a majority of the voters could compute the fold from their disks.
+    pub fn is_secure(&self, name: &str) -> bool {
+        self.covers(name) >= self.group.gone() && !is_fragile(&self.group.status(), name)
+    }
+
+    /// Waits for that, as the last step of an opening. Voters that lack records order the snapshot themselves. It does not wait for ever:
+    /// disks may refuse the snapshot, or the state fit none.
     pub async fn secure(&self, name: &str) {
-        if !rt::timeout(FIRST_SNAPSHOT, self.make_up(name)).await.unwrap_or(false) {
-            tracing::warn!(fold = %name, "a state has no snapshot yet of records that the log has removed: a restart before it has one may lose it");
+        let secured = async {
+            // That of a fold which was forgotten has to go further than the log had come by then.
+            while !self.cover_gone(name).await {
+                rt::sleep(AGAIN).await;
+            }
+            // It has begun without the first records, so no voter takes it for the state that it lacks.
+            let is_short = !self.is_whole(name) && self.losses(name).exceeds(&Losses::default(), u64::MAX);
+            if !is_short {
+                _ = self.group.until(|status| !is_fragile(status, name)).await;
+            }
+        };
+        if rt::timeout(FIRST_SNAPSHOT, secured).await.is_err() {
+            tracing::warn!(
+                fold = %name,
+                "this member, or a majority, has no snapshot yet of records that a state needs and the log has removed: until then a restart or one disk may lose it"
+            );
         }
     }
 

@@ -19,7 +19,7 @@ use super::backlog::Backlog;
 use super::checkpoint::Checkpoint;
 use super::mark::{Mark, Server, major};
 use super::{LONG, ReplicatedLog, pause};
-use crate::log::shelf::{Handle, InUse, Shelf, Shortage};
+use crate::log::shelf::{Handle, InUse, Known, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
@@ -283,7 +283,7 @@ impl ReplicatedLog {
     }
 
     /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
-    /// before, or serves them only once it has. `Err(None)`: it has ended. Dropping the future leaves nothing.
+    /// before, or serves them only once it has. `Err(None)`: it has ended. If the future is dropped, the log may keep records for the name.
     pub(crate) async fn keep_events(
         &self,
         mesh: &Mesh,
@@ -342,7 +342,11 @@ impl Keeper {
 
     /// Gives the plane all that was confirmed, and then as [`Self::serve`]. False, too, if the log trims and has no room for its fold.
     async fn open(&self, reading: &mut Reading) -> Result<bool, LogError> {
-        let age = if self.shelf.is_new(&self.fold).await { Age::Unused } else { Age::Old };
+        let age = match self.shelf.knows(&self.fold).await {
+            Known::No => Age::Unused,
+            Known::NoPlace if self.shelf.every.is_some() => return Ok(false),
+            Known::NoPlace | Known::Yes => Age::Old,
+        };
         let has_snapshot = self.load(reading, None).await?;
         let since = rt::now();
         let end = rt::first(self.log.latest(), self.jammed(age)).await;
@@ -365,12 +369,22 @@ impl Keeper {
         }
         // Others may trim though this member does not.
         let is_first = age == Age::Unused && self.log.status().members.len() > 1;
-        if !has_snapshot && !reading.is_early && (self.shelf.every.is_some() || is_first) {
+        // As a name that was forgotten, and has found removed records in memory.
+        let is_fragile = !self.shelf.is_secure(&self.fold);
+        if !reading.is_early && (is_fragile || !has_snapshot && (self.shelf.every.is_some() || is_first)) {
             // For those that were removed meanwhile.
             self.catch_up(reading, age, self.log.latest().await?).await?;
+            // Only a snapshot behind its end takes the place of a note that the name is needed again.
+            let hidden = is_fragile.then(|| self.shelf.group.hides(reading.at, reading.at).now_or_never());
+            if let Some(further) = hidden {
+                self.pass_hidden(reading, further.unwrap_or(reading.at));
+            }
             self.save(reading).await?;
-            if is_first {
+            if is_first || is_fragile && !has_snapshot {
                 reading.saved().await;
+            }
+            if is_fragile {
+                self.shelf.secure(&self.fold).await;
             }
         }
         self.tell(Keeping::Bar(self.bar().await?)).await?;
@@ -448,7 +462,8 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let is_due = |pace: Pace| self.shelf.between().is_some_and(|bytes| pace.is_due_after(bytes));
+        // If it keeps everything, only one that was called for is.
+        let is_due = |pace: Pace| pace.is_due_after(self.shelf.between().unwrap_or(u64::MAX));
         let next = match age {
             // The last snapshot was not over when the next one became due. Events do not wait for that.
             Age::New if is_due(reading.pace) => {
@@ -472,9 +487,8 @@ impl Keeper {
             Ok(entry) => entry?,
             // Else no snapshot would have these, and the log would keep them all.
             Err(further) => {
-                reading.pace.hurry();
-                (reading.at, reading.tail) = (further, self.log.tail(Start::At(further + 1)));
-                return self.save(reading).await;
+                self.pass_hidden(reading, further);
+                return if reading.gives_way() { self.save(reading).await } else { Ok(()) };
             }
         };
         match entry {
@@ -501,8 +515,8 @@ impl Keeper {
                     return Ok(());
                 }
                 // A copy that lags is offered the snapshots of a name only now that it lacks records.
-                let is_passed =
-                    why == Gone::Expired || age == Age::Unused && self.shelf.is_new(&self.fold).await;
+                let is_passed = why == Gone::Expired
+                    || age == Age::Unused && self.shelf.knows(&self.fold).await == Known::No;
                 if !is_passed || !self.was_unused(age, reading.at).await? {
                     return Err(LogError::Value { position: positions.start, why: format!("it was {why}") });
                 }
@@ -511,6 +525,12 @@ impl Keeper {
             }
         }
         Ok(())
+    }
+
+    /// Goes on behind this position, up to which no more record is for readers. A snapshot is due then.
+    fn pass_hidden(&self, reading: &mut Reading, further: u64) {
+        reading.pace.hurry();
+        (reading.at, reading.tail) = (further, self.log.tail(Start::At(further + 1)));
     }
 
     /// Whether records that were removed behind the position `at`, and that no member has a snapshot of, had no events of the name.
@@ -522,7 +542,7 @@ impl Keeper {
         if age != Age::Old || self.servers().next().is_some() {
             return Ok(age == Age::Unused);
         }
-        let is_empty = self.image().await?.bytes() == 0;
+        let is_empty = !self.image().await?.has_events();
         // Without a snapshot it may have been forgotten, or have lost that.
         let held = self.shelf.load(&self.fold, None).await;
         let was_unused = is_empty && held.is_some_and(|held| held.progress.through() <= at);

@@ -90,10 +90,13 @@ impl Rescue {
         Self::spawn(async move {
             let (group, mut pause) = (&shelf.group, AGAIN);
             loop {
-                if group.is_open_elsewhere(&fold) {
+                let is_open_elsewhere = group.is_open_elsewhere(&fold);
+                if is_open_elsewhere {
                     round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
                 }
-                _ = rt::timeout(MAKING, shelf.make_up(&fold)).await;
+                _ = rt::timeout(MAKING, shelf.cover_gone(&fold)).await;
+                // Whoever opens it next waits for this.
+                pause = if is_open_elsewhere || shelf.is_open(&fold) { pause } else { AGAIN };
                 rt::sleep(pause).await;
                 pause = SELDOM.min(pause * 2);
             }

@@ -29,7 +29,7 @@ use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Shelf, Wish};
+use crate::log::shelf::{Ask, Known, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
 use loads::Load;
@@ -471,23 +471,22 @@ impl Keeper {
                 self.own.retain(|own| own.name != name);
                 self.own.push(Saved { name, through, form: Form::Needed });
             }
-            Ask::IsNew(name, answer) => {
-                let Ok((offers, _)) = self.group.offers_now().await else { return };
-                let is_known = self.held.contains_key(&name) || offers.keys().any(|it| it.name == name);
-                if !is_known && self.held.len() < MAX_FOLDS {
-                    _ = answer.try_send(());
-                }
-            }
+            Ask::Knows(name, answer) => _ = answer.try_send(self.knows(&name).await),
             Ask::Forget(name, _)
                 if self.group.is_open_elsewhere(&name) && !net_proto::planted!(ForgottenInUse) =>
             {
                 tracing::warn!(fold = %name, "a fold is not forgotten, as another member has it open: close it there first");
             }
-            Ask::Forget(name, last) if Saved::is_name(&name) => {
+            Ask::Forget(name, last) => {
+                // The note would take a place for good, and keep a name of events from ever beginning behind removed records.
+                // But an opening that was given up here may still offer a snapshot.
+                let was_opened = self.shelf.programs().version(&name).is_some();
+                if !was_opened && self.knows(&name).await != Known::Yes {
+                    return tracing::debug!(fold = %name, "a fold that is to be forgotten is not known");
+                }
                 let through = self.held(&name).map_or(0, |held| held.through).max(last);
                 self.own.push(Saved { name, through, form: Form::Forgotten });
             }
-            Ask::Forget(..) => {}
             Ask::Recover(_, done) if done.is_closed() => {}
             Ask::Recover(log, done) => {
                 if let Err(why) = Box::pin(self.recover(log, &done)).await {
@@ -561,6 +560,17 @@ impl Keeper {
                 self.shelf.wishes().retain(|wish| wish.name != name || wish.through() > progress.through());
                 self.call_again(&name);
             }
+        }
+    }
+
+    /// See [`Known`].
+    async fn knows(&self, name: &str) -> Known {
+        let Ok((offers, _)) = self.group.offers_now().await else { return Known::Yes };
+        let mut names = self.held.keys().chain(self.own.iter().chain(offers.keys()).map(|it| &it.name));
+        match names.any(|it| it == name) {
+            true => Known::Yes,
+            false if self.held.len() < MAX_FOLDS => Known::No,
+            false => Known::NoPlace,
         }
     }
 

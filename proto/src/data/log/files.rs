@@ -901,6 +901,11 @@ impl Files {
             < READS
     }
 
+    /// The oldest operation that reads for such a reader.
+    pub fn reading_for(&self, is: impl Fn(u64) -> bool) -> Option<Ticket> {
+        self.pending.iter().find(|(_, what)| matches!(what, What::Read(it) if is(it.reader))).map(|it| *it.0)
+    }
+
     /// Reads on from there; the answer is an [`Event::Page`].
     pub fn read(&mut self, reader: u64, from: Cursor) {
         self.read_before(reader, from, u64::MAX);

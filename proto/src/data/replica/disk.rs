@@ -310,8 +310,9 @@ impl Disk {
     }
 
     /// Whether a leader may append more. The others commit without its disk, so nothing else limits what waits for that.
-    pub const fn has_room(&self) -> bool {
-        self.queued < QUEUED
+    /// So many bytes are `coming`, which it has not been given yet.
+    pub const fn has_room(&self, coming: usize) -> bool {
+        self.queued + coming < QUEUED
     }
 
     /// Whether more waits than this copy as a leader and the window of another one can have brought.
@@ -501,6 +502,11 @@ impl Disk {
             self.files.seal();
         }
         Ok(())
+    }
+
+    /// The same at once, if more is committed than the last summary says.
+    pub fn note_commit(&mut self) -> Result<(), Unsound> {
+        if self.marked < self.summary.applied && self.files.is_free() { self.seal() } else { Ok(()) }
     }
 
     /// Also if it was sealed before its last records were committed.

@@ -39,12 +39,7 @@ impl Replica {
                     self.hurry(now, from);
                 }
             }
-            Say::Grant { is_asking } => {
-                let role = if is_asking { Role::Asking } else { Role::Candidate { is_told: true } };
-                if self.role == role {
-                    self.granted(now, from, replica, out);
-                }
-            }
+            Say::Grant { is_asking } => self.granted(now, (from, replica), is_asking, out),
             Say::Over => {
                 if self.leader == Some(from) {
                     self.leader = None;
@@ -83,7 +78,7 @@ impl Replica {
     /// A later term began.
     fn adopt(&mut self, term: u64, out: &mut Vec<Out>) {
         (self.kept.term, self.kept.vote, self.kept.leader, self.is_changed) = (term, 0, 0, true);
-        (self.acked, self.owes_ack, self.owes_grant) = (0, false, None);
+        (self.acked, self.owes_ack, self.owes_grant, self.votes) = (0, false, None, None);
         self.matched = if planted!(MatchedStays) { self.matched } else { 0 };
         if self.is_leader() {
             self.stop(out);
@@ -94,6 +89,7 @@ impl Replica {
     pub(super) fn follow(&mut self, leader: Option<EntityId>) {
         (self.role, self.leader) = (Role::Follower, leader);
         self.grants.clear();
+        self.votes.take_if(|_| leader.is_some() || planted!(VotesDropped));
     }
 
     /// Leads no more, and says so: nobody would notice, as this node is heard.
@@ -196,15 +192,24 @@ impl Replica {
     /// Takes the committed records that follow those that it knows to be. They are all of the term `said`; if that is 0 their sender has
     /// forgotten it, and the first record of each term names it. Nothing is acknowledged, as the leader waits for the answer to its BASE.
     ///
-    /// No term counts for more than `most`, that of the base: a copy that was recovered without its marks may have missed the beginning of one.
-    pub(super) fn learn(&mut self, now: Instant, said: u64, runs: Vec<Run>, most: u64, out: &mut Vec<Out>) {
-        let promised = (self.matched, self.owes_ack);
+    /// No term counts for more than that of a `base` before which they stand: a copy that was recovered without its marks may have missed the
+    /// beginning of one. And the last ones have that term, also if its first record is lost.
+    pub(super) fn learn(
+        &mut self,
+        now: Instant,
+        said: u64,
+        runs: Vec<Run>,
+        base: Option<Place>,
+        out: &mut Vec<Out>,
+    ) {
+        let (promised, last) = ((self.matched, self.owes_ack), self.last());
         for runs in runs.chunk_by(|_, next| !wire::is_own(next)) {
             let Some(before) = self.kept.outline.at(self.committed) else { break };
             let named = runs.first().filter(|run| wire::is_own(run)).map(|run| run.incarnation);
-            let term = if said > 0 { said } else { named.unwrap_or(before.term) };
-            let term = term.min(most.max(before.term));
             let end = before.position + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+            let named = base.filter(|base| base.position == end).map(|base| base.term).or(named);
+            let term = if said > 0 { said } else { named.unwrap_or(before.term) };
+            let term = base.map_or(term, |base| term.min(base.term.max(before.term)));
             if (before.term.max(1)..=self.kept.term).contains(&term) {
                 self.batch(now, before, end, term, runs.to_vec(), out);
             }
@@ -213,6 +218,10 @@ impl Replica {
             }
         }
         (self.matched, self.owes_ack) = promised;
+        if self.last() != last {
+            // They were for another log, which may have had other voters.
+            self.votes = None;
+        }
         self.settle(now, out);
     }
 
@@ -251,7 +260,9 @@ impl Replica {
         } else if last < self.last() && !(planted!(LongestWins) && last.position >= self.last().position) {
             // It may lack what is committed.
         } else if is_asking {
-            if !self.hears_leader() || planted!(LeaderDoubted) {
+            // Who asks may only have a faster disk than this one, whose vote would end the election that is under way.
+            let is_voting = self.owes_grant.is_some() && !planted!(VoteOvertaken);
+            if !self.hears_leader() && !is_voting || planted!(LeaderDoubted) {
                 self.say(from, Say::Grant { is_asking }, out);
                 // Two that ask at once would both stand, and each vote for itself. The later one in the order waits for its next turn.
                 if self.role == Role::Asking && self.turn_of(from) < self.turn_of(self.me) {
@@ -284,7 +295,7 @@ impl Replica {
         self.follow(None);
         self.role = Role::Asking;
         self.call_for_votes(true, out);
-        self.granted(now, self.me, self.kept.replica, out);
+        self.granted(now, (self.me, self.kept.replica), true, out);
     }
 
     /// Stands for election in a new term.
@@ -305,21 +316,31 @@ impl Replica {
     }
 
     /// A copy votes for this one, or would.
-    pub(super) fn granted(&mut self, now: Instant, node: EntityId, replica: u64, out: &mut Vec<Out>) {
+    pub(super) fn granted(
+        &mut self,
+        now: Instant,
+        (node, replica): (EntityId, u64),
+        is_asking: bool,
+        out: &mut Vec<Out>,
+    ) {
         // A node that lost its files forgot what it promised: it is another copy now.
         let is_voter = if planted!(WipedVotes) {
             self.members().voters().any(|voter| voter.node == node)
         } else {
             self.is_voter(replica)
         };
-        if !is_voter || self.grants.contains(&replica) {
+        let voters = self.members().voters().count();
+        let all = if is_asking {
+            (self.role == Role::Asking).then_some(&mut self.grants)
+        } else {
+            self.votes.as_mut()
+        };
+        let Some(all) = all.filter(|all| is_voter && !all.contains(&replica)) else { return };
+        all.push(replica);
+        if 2 * all.len() <= voters {
             return;
         }
-        self.grants.push(replica);
-        if 2 * self.grants.len() <= self.members().voters().count() {
-            return;
-        }
-        if self.role == Role::Asking {
+        if is_asking {
             return self.stand(out);
         }
         self.follow(Some(self.me));

@@ -68,7 +68,7 @@ impl Outline {
     }
 
     /// The end of the term that wrote this position.
-    fn end(&self, position: u64) -> Option<Place> {
+    pub fn end(&self, position: u64) -> Option<Place> {
         let index = self.ends.partition_point(|end| end.position < position);
         self.ends.get(index).copied().filter(|_| position > self.base.position)
     }
@@ -84,6 +84,11 @@ impl Outline {
     /// The last position of the term that wrote this one.
     pub fn end_at(&self, position: u64) -> u64 {
         self.end(position).map_or(position, |end| end.position)
+    }
+
+    /// How many terms have records behind this position.
+    pub fn terms_behind(&self, position: u64) -> usize {
+        self.ends.iter().rev().take_while(|end| end.position > position).count()
     }
 
     /// The last position that this term wrote; 0 if there is none.

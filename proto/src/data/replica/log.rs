@@ -28,7 +28,7 @@ use thiserror::Error;
 
 use super::aside::Aside;
 use super::beside::Beside;
-use super::disk::{Disk, Unsound};
+use super::disk::{Disk, Unsound, in_memory};
 use super::founding::{Founding, Stand, Voters};
 use super::message::{Message, Wish};
 use super::plane::Link;
@@ -52,6 +52,8 @@ use trim::Trimming;
 
 /// How long a full disk is left alone, and how long a log rests before it is sealed.
 const REST: Duration = Duration::from_secs(1);
+/// With more terms than this that its disk does not call committed, a copy notes their commit at once.
+const UNNOTED: usize = 16;
 /// While it waits for its disk it looks so often whether it runs itself.
 const LOOK: Duration = Duration::from_millis(250);
 /// Readers with this bit read for the link with the rest of the number; link 0 is this node.
@@ -175,9 +177,9 @@ struct Other {
     /// Bytes of its snapshots, and what it was told of those here.
     bytes: u64,
     told_bytes: u64,
-    /// It has said that it lacks a snapshot, and was told the same.
-    lacks: bool,
-    told_lacks: bool,
+    /// Whether it lacks a snapshot, and its gap; and what it was told of this copy.
+    lacks: (bool, u64),
+    told_lacks: (bool, u64),
     /// The folds that it has open.
     open: Vec<String>,
     /// The last answer to its records was an ACK.
@@ -363,6 +365,7 @@ impl Replicated {
         }
         (status.full, status.damaged) = (self.full(), self.damaged());
         status.folds.extend(self.trimming.snapshots.known().cloned());
+        status.fragile_folds.extend(self.trimming.snapshots.fragile().cloned());
         (status.unsure, status.aside) = (self.unsure, self.aside.records);
         status.is_full = status.full.contains(&self.me);
         status
@@ -379,7 +382,13 @@ impl Replicated {
             applied.is_some_and(|place| place.term == replica.term()) || planted!(SubmittedEarly);
         // After a crash the disk may not say how far readers had come. The first batch that fits does.
         let is_told = replica.is_leader() || replica.matched > 0 || planted!(OpenedEarly);
-        self.is_founded && is_in_term && is_told && replica.leader().is_some()
+        self.is_founded && is_in_term && is_told && replica.leader().is_some() && !self.owes_note(replica)
+    }
+
+    /// Whether its disk has too many terms of which it does not say that they are committed. A program that dies whenever it has opened
+    /// the log would add one after the other, and none could be forgotten.
+    fn owes_note(&self, replica: &Replica) -> bool {
+        replica.kept.outline.terms_behind(self.disk.settled) > UNNOTED && !planted!(TermsPileUp)
     }
 
     // --- what happens
@@ -689,7 +698,10 @@ impl Replicated {
             Message::Site(site) => other.standing.site = site,
             Message::Hangs(hangs) => other.standing.hangs = hangs,
             Message::Starved(is_starved) => other.standing.starves = is_starved,
-            Message::Lacks(lacks) => other.lacks = lacks,
+            Message::Lacks(lacks, gap) => {
+                other.lacks = (lacks, gap);
+                self.trimming.snapshots.hear_gap(from, gap);
+            }
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),
@@ -771,13 +783,16 @@ impl Replicated {
         if replica.can_lead().is_err() || self.disk.summary.applied < replica.lead.begins {
             return;
         }
+        let mut coming = 0;
         // It may find that it hears no majority of the voters that it has just named.
         while self.intake.term == replica.term()
             && replica.is_leader()
-            && self.disk.has_room()
+            && self.disk.has_room(coming)
             && let Some(run) = self.intake.next(self.disk.summary.visible, replica.last().position)
         {
-            let appended = replica.append(now, [run].into(), &mut self.out);
+            let runs = Vec::from([run]);
+            coming += in_memory(&runs);
+            let appended = replica.append(now, runs, &mut self.out);
             debug_assert!(appended.is_ok(), "it leads, and submissions have records without a name");
         }
         let is_new = |node: &&EntityId| !replica.members().aim.iter().any(|(other, _)| other == *node);
@@ -929,11 +944,15 @@ impl Replicated {
             self.greet(now);
             self.carry_out();
             self.apply();
+            if matches!(&self.phase, Phase::Keeping(replica, _) if self.owes_note(replica)) {
+                self.disk.note_commit()?;
+            }
             moved |= self.compare_lineages(now) | self.trim(now) | self.mend(now);
             self.pull_in_jam(now);
             self.ask_for_dropped();
             self.forward();
             self.lead(now);
+            self.watch_reads(now);
             self.steer(now);
             moved |= !self.out.is_empty();
             self.carry_out();
@@ -944,7 +963,8 @@ impl Replicated {
         let waits = self.disk.is_full() && !planted!(FullStays) || self.disk.is_open_ended();
         self.due = self.due.or(Some(now + REST)).filter(|_| waits);
         let is_writing = matches!(&self.phase, Phase::Keeping(replica, _) if replica.hangs_at().is_some());
-        self.look = self.look.or(Some(now + LOOK)).filter(|_| is_writing);
+        let is_reading = self.watch_reads(now);
+        self.look = self.look.or(Some(now + LOOK)).filter(|_| is_writing || is_reading);
         Ok(())
     }
 }

@@ -61,8 +61,9 @@ pub enum Message {
     Hangs(bool),
     /// From a leader: whether it cannot read the record that the receiver needs next, whenever that changes.
     Starved(bool),
-    /// Whether the sender needs a snapshot of another member for records that it does not have, whenever that changes.
-    Lacks(bool),
+    /// Whether the sender needs a snapshot of another member for records that it does not have; and its gap: the
+    /// last record that it or another member does without, and that it does not have. Whenever that changes.
+    Lacks(bool, u64),
     /// Who has written the sender's committed records: before its first frame, and whenever that changes.
     Lineage(Lineage),
     /// To the leader of this term: append this.
@@ -102,7 +103,7 @@ impl Wire for Message {
             DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
             HANGS => Self::Hangs(flag(r)?),
             STARVED => Self::Starved(flag(r)?),
-            LACKS => Self::Lacks(flag(r)?),
+            LACKS => Self::Lacks(flag(r)?, number(r, "gap")?),
             LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
@@ -167,7 +168,7 @@ impl Wire for Message {
             }
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
-            Self::Lacks(lacks) => w.put(&[LACKS, u8::from(*lacks)]),
+            Self::Lacks(lacks, gap) => w.put(&[LACKS, u8::from(*lacks)]).and_then(|()| w.u64(*gap)),
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
@@ -226,7 +227,7 @@ pub fn steering_samples() -> [(&'static str, Message); 9] {
         ("HANGS", Message::Hangs(true)),
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
         ("STARVED", Message::Starved(true)),
-        ("LACKS", Message::Lacks(true)),
+        ("LACKS", Message::Lacks(true, 7)),
     ]
 }
 

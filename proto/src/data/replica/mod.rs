@@ -212,8 +212,11 @@ pub struct Replica {
     is_changed: bool,
     role: Role,
     leader: Option<EntityId>,
-    /// The copies that vote for this one, or would.
+    /// The copies that would vote for this one, while it asks.
     grants: Vec<u64>,
+    /// Those that have, since it called for their votes in this term and until that has a leader. They count also when it has run out of
+    /// patience, and asks again: the disks of the others may be slower than it knows.
+    votes: Option<Vec<u64>>,
     lead: Lead,
     committed: u64,
     /// Up to here the records are those of the leader.
@@ -255,6 +258,7 @@ impl Replica {
             role: Role::Follower,
             leader: None,
             grants: Vec::new(),
+            votes: None,
             lead: Lead::default(),
             committed: kept.outline.base.position,
             matched: 0,
@@ -341,7 +345,7 @@ impl Replica {
 
     /// How long it waits for a write before it gives up the lead.
     fn write_limit(&self) -> Duration {
-        self.pace.write_limit(HUNG)
+        self.pace.write_limit(HUNG, self.kept.outline.terms_behind(self.committed))
     }
 
     /// When the disk counts as hanging, unless it answers before.
@@ -484,9 +488,9 @@ impl Replica {
             self.say(candidate, Say::Grant { is_asking: false }, out);
         }
         if self.role == (Role::Candidate { is_told: false }) {
-            self.role = Role::Candidate { is_told: true };
+            (self.role, self.votes) = (Role::Candidate { is_told: true }, Some(Vec::new()));
             self.call_for_votes(false, out);
-            self.granted(now, self.me, self.kept.replica, out);
+            self.granted(now, (self.me, self.kept.replica), false, out);
         }
         if let (Role::Follower, Some(leader)) = (self.role, self.leader) {
             let durable = if planted!(CopyUnsynced) { self.last().position } else { self.durable };

@@ -61,8 +61,10 @@ impl Pace {
     }
 
     /// How long a leader waits for its disk: `usual`, or longer for one that is known to be slow, as the others may have no faster ones.
-    pub fn write_limit(&self, usual: Duration) -> Duration {
-        self.last.saturating_mul(4).min(self.limits.most).max(usual)
+    /// If so many `terms` have committed nothing, their leaders may have given up too soon. A copy has room for only so many.
+    pub fn write_limit(&self, usual: Duration, terms: usize) -> Duration {
+        let in_vain = if planted!(TermsPileUp) { 0 } else { terms.saturating_sub(IN_VAIN as usize).min(16) };
+        self.last.saturating_mul(4).min(self.limits.most.saturating_mul(1 << in_vain)).max(usual)
     }
 
     /// How long an election or a hand-over may take at first: twice its two round trips and two writes.

@@ -106,6 +106,11 @@ pub(super) struct Snapshots {
     away: BTreeMap<EntityId, Vec<Saved>>,
     /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten.
     known: BTreeSet<String>,
+    /// Those of them which no majority was seen to [have](has) yet.
+    fragile: BTreeSet<String>,
+    /// See [`Self::gap`]; and what the others say of themselves.
+    gap: u64,
+    gaps: BTreeMap<EntityId, u64>,
     compared: Compared,
 }
 
@@ -120,6 +125,8 @@ struct Compared {
     newer: Vec<Saved>,
     /// The positions for which a snapshot of another member, also of one that is away, stands in, and that of this copy does not.
     uncovered: Vec<RangeInclusive<u64>>,
+    /// How far the shortest snapshot here goes, among the folds that another member [has], also one that is away.
+    shortest: Option<u64>,
     /// The voters for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
     counted: Option<Vec<EntityId>>,
     bound: Option<(Vec<EntityId>, u64)>,
@@ -131,6 +138,11 @@ fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
 
 fn form(list: Option<&Vec<Saved>>, name: &str) -> Option<Form> {
     list?.iter().find(|saved| saved.name == name).map(|saved| saved.form)
+}
+
+/// Whether a copy with this entry and this [gap](Snapshots::gap) *has* the fold: it could compute the state from its own disk alone.
+fn has(saved: &Saved, gap: Option<&u64>) -> bool {
+    saved.form != Form::Forgotten && saved.covers() >= gap.copied().unwrap_or(0)
 }
 
 impl Snapshots {
@@ -146,16 +158,41 @@ impl Snapshots {
         self.known.iter()
     }
 
+    pub fn fragile(&self) -> impl Iterator<Item = &String> {
+        self.fragile.iter()
+    }
+
+    /// The last record for readers that this copy does without; or that another one does, if this copy has not come so far.
+    pub const fn gap(&self) -> u64 {
+        self.gap
+    }
+
+    /// Of the records for readers this copy has those behind `gone`, up to the position `applied`.
+    pub fn has_records(&mut self, gone: u64, applied: u64) {
+        let gap = self.gaps.values().copied().filter(|gap| *gap > applied).fold(gone, u64::max);
+        if core::mem::replace(&mut self.gap, gap) != gap {
+            self.compared.counted = None;
+        }
+    }
+
+    /// Another one says which gap it has.
+    pub fn hear_gap(&mut self, node: EntityId, gap: u64) {
+        if self.has_heard(&node) && self.gaps.insert(node, gap) != Some(gap) {
+            self.compare();
+        }
+    }
+
     /// This copy holds these now.
     pub fn hold(&mut self, list: Vec<Saved>) {
         self.own = Some(list);
         self.compare();
     }
 
-    /// Another one says what it holds.
-    pub fn hear(&mut self, node: EntityId, list: Vec<Saved>) {
+    /// Another one says what it holds; before that it has said which gap it has.
+    pub fn hear(&mut self, node: EntityId, list: Vec<Saved>, gap: u64) {
         self.away.remove(&node);
         self.heard.insert(node, list);
+        self.gaps.insert(node, gap);
         self.compare();
     }
 
@@ -182,10 +219,9 @@ impl Snapshots {
 
     fn compare(&mut self) {
         self.compared = Compared::default();
-        let (Some(own), Compared { better, older, newer, uncovered, .. }) = (&self.own, &mut self.compared)
-        else {
-            return;
-        };
+        self.gaps.retain(|node, _| self.heard.contains_key(node) || self.away.contains_key(node));
+        let Compared { better, older, newer, uncovered, shortest, .. } = &mut self.compared;
+        let Some(own) = &self.own else { return };
         let own: BTreeMap<&String, &Saved> = own.iter().map(|saved| (&saved.name, saved)).collect();
         for (node, saved) in self.heard.iter().flat_map(|(node, list)| list.iter().map(|it| (*node, it))) {
             let same = own.get(&saved.name);
@@ -195,6 +231,16 @@ impl Snapshots {
                 older.push((node, saved.clone()));
             }
         }
+        let had = self.heard.iter().chain(&self.away).flat_map(|(node, list)| {
+            let gap = self.gaps.get(node);
+            list.iter().filter(move |saved| has(saved, gap)).map(move |saved| (node, saved))
+        });
+        let covered = had.filter_map(|(node, saved)| match own.get(&saved.name) {
+            Some(own) => (own.form != Form::Forgotten || saved.replaces(own)).then(|| own.covers()),
+            // One that is away may have died in the first opening.
+            None => (own.len() < MAX_FOLDS && self.heard.contains_key(node)).then_some(0),
+        });
+        *shortest = covered.min();
         let all = self.heard.values().chain(self.away.values()).flatten();
         uncovered.extend(all.clone().filter_map(|saved| match own.get(&saved.name) {
             Some(own) => (own.through < saved.covers()).then(|| own.covers() + 1..=saved.covers()),
@@ -206,6 +252,11 @@ impl Snapshots {
     /// Whether this copy needs the snapshot of another member to do without the records up to `gone`.
     pub fn lacks(&self, gone: u64) -> bool {
         self.compared.uncovered.iter().any(|positions| positions.contains(&gone))
+    }
+
+    /// Whether another member has a fold, which this copy has not as it does without the record at this position. Nobody may have made a snapshot.
+    pub fn is_outdone(&self, position: u64) -> bool {
+        self.compared.shortest.is_some_and(|covered| covered < position) && !planted!(UnmadeIgnored)
     }
 
     /// Whether any copy is known to have a snapshot.
@@ -261,12 +312,13 @@ impl Snapshots {
     }
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
+    /// And those that a majority has.
     pub fn count(&mut self, me: EntityId, voters: &[EntityId]) {
         if self.compared.counted.as_deref() == Some(voters) {
             return;
         }
         self.compared.counted = Some(voters.into());
-        let Self { own, heard, known, .. } = self;
+        let Self { own, heard, known, fragile, gap, gaps, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| form(own, name) == Some(Form::Forgotten);
         known.retain(|name| !is_forgotten(name));
@@ -278,8 +330,17 @@ impl Snapshots {
             let knowing = lists.filter(|list| form(*list, name).is_some_and(|it| it != Form::Forgotten));
             if 2 * knowing.count() > voters.len() {
                 known.insert(name.clone());
+                fragile.insert(name.clone());
             }
         }
+        fragile.retain(|name| {
+            let has_it = |node: &&EntityId| {
+                let (list, gap) =
+                    if **node == me { (own, Some(&*gap)) } else { (heard.get(node), gaps.get(node)) };
+                list.into_iter().flatten().any(|saved| saved.name == *name && has(saved, gap))
+            };
+            known.contains(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
+        });
     }
 
     /// The last position that no fold needs: this copy and a majority of the voters have snapshots that go so far.
@@ -369,12 +430,48 @@ mod tests {
             all.known.contains("sum")
         };
         assert!(!is_known(&mut all));
-        all.hear(NODES[2], [blob(5, 1)].into());
+        all.hear(NODES[2], [blob(5, 1)].into(), 0);
         assert!(is_known(&mut all));
         all.forget(|_| true);
         assert!(is_known(&mut all), "they have it on their disks");
         all.hold([saved(9, Form::Forgotten)].into());
         assert!(!is_known(&mut all));
+    }
+
+    #[test]
+    fn a_fold_is_fragile_until_a_majority_has_its_records_or_a_snapshot_of_them() {
+        let mut all = known(&[saved(0, Form::Needed)], &[]);
+        let is_fragile = |all: &mut Snapshots| {
+            all.count(NODES[0], &NODES);
+            all.fragile().eq(["sum"])
+        };
+        all.hear(NODES[1], [saved(0, Form::Needed)].into(), 6);
+        assert!(is_fragile(&mut all), "only this copy has all records");
+        all.hear(NODES[1], [blob(5, 1)].into(), 6);
+        assert!(is_fragile(&mut all));
+        all.hear(NODES[1], [blob(6, 1)].into(), 6);
+        all.has_records(0, 5);
+        assert!(is_fragile(&mut all), "this copy has not come so far");
+        all.has_records(2, 9);
+        assert!(is_fragile(&mut all), "only the other one has a snapshot");
+        all.hold([blob(6, 1)].into());
+        assert!(!is_fragile(&mut all));
+        all.down(NODES[1]);
+        assert!(!is_fragile(&mut all), "it has that on its disk");
+    }
+
+    #[test]
+    fn a_copy_is_outdone_by_one_that_has_all_records_also_while_that_is_away() {
+        let mut all = known(&[saved(0, Form::Needed)], &[]);
+        all.hear(NODES[1], [saved(0, Form::Needed)].into(), 4);
+        assert!(!all.is_outdone(6), "nobody has all that the state needs");
+        all.hear_gap(NODES[1], 0);
+        all.down(NODES[1]);
+        assert!(all.is_outdone(6) && !all.is_outdone(0));
+        all.hold([blob(6, 1)].into());
+        assert!(!all.is_outdone(6));
+        all.hold([saved(6, Form::Forgotten)].into());
+        assert!(!all.is_outdone(6));
     }
 
     #[test]
@@ -394,7 +491,7 @@ mod tests {
     fn the_bound_follows_each_change_of_the_lists_and_of_the_voters() {
         let mut all = known(&[blob(9, 1)], &[&[blob(5, 1)]]);
         assert_eq!([all.bound(NODES[0], &NODES[..1]), all.bound(NODES[0], &NODES)], [9, 5]);
-        all.hear(NODES[2], [blob(7, 1)].into());
+        all.hear(NODES[2], [blob(7, 1)].into(), 0);
         assert_eq!(all.bound(NODES[0], &NODES), 7);
         all.down(NODES[2]);
         assert_eq!(all.bound(NODES[0], &NODES), 5);
@@ -463,11 +560,11 @@ mod tests {
             assert!(misses.waiting(&all).is_empty());
             let new = [blob(through, 1)];
             misses.note(&all, &new);
-            all.hear(NODES[2], new.to_vec());
+            all.hear(NODES[2], new.to_vec(), 0);
             all.hold(new.into());
         }
         assert_eq!(misses.waiting(&all), [NODES[1]]);
-        all.hear(NODES[1], [blob(2, 1)].into());
+        all.hear(NODES[1], [blob(2, 1)].into(), 0);
         assert!(misses.waiting(&all).is_empty());
     }
 }

@@ -76,7 +76,10 @@ pub struct Status {
     pub is_outnumbered: bool,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,
-    /// The members that need a snapshot for records which they do not have, and have heard of one that another member holds; or have not said
+    /// Those of them which it has not yet seen a majority of the voters able to compute, each from all records or from a snapshot of those that
+    /// it has removed. One disk may be all that such a state has. That passes once it is open on a member that has what it needs.
+    pub fragile_folds: Vec<String>,
+    /// The members that need a snapshot for records which they do not have, and have heard of a member that holds one, or all the records; or have not said
     /// yet what they hold. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
 }

@@ -474,8 +474,8 @@ fn committed_records_say_their_terms_and_replace_what_was_not_committed() {
     let runs: [Vec<Run>; 5] = [first(1, 1), record(), first(4, 3), record(), first(6, 5)];
     let out = run(&mut replica, |it, out| {
         assert!(it.heed(NOW, NODES[1], 9, out));
-        it.learn(NOW, 0, runs[..3].concat(), u64::MAX, out);
-        it.learn(NOW, 0, runs[3..].concat(), u64::MAX, out);
+        it.learn(NOW, 0, runs[..3].concat(), None, out);
+        it.learn(NOW, 0, runs[3..].concat(), None, out);
     });
     assert_eq!(replica.kept.outline.ends(), [place(0, 0), place(1, 2), place(4, 4), place(6, 5)]);
     assert_eq!((replica.committed(), told(&replica, 1, out).as_str()), (5, "follower"));

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::kept::number;
+use super::kept::{Place, number};
 use super::saved::{Form, MAX_FOLDS, Saved};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::exchange::BlobId;
@@ -90,8 +90,8 @@ pub enum Answer {
     },
     /// It has not shown the first record to its readers yet, or cannot read now.
     NotNow,
-    /// Its disk has lost all from the first one up to this position.
-    Lost(u64),
+    /// Its disk has lost all from the first one up to this position. The term of the first one ends at that place, unless it has forgotten that.
+    Lost(u64, Option<Place>),
     /// It does without all up to this position.
     Trimmed(u64),
 }
@@ -102,7 +102,8 @@ impl Answer {
         match self {
             Self::Records { runs, .. } => !runs.is_empty(),
             Self::NotNow => true,
-            Self::Lost(through) | Self::Trimmed(through) => from <= *through,
+            Self::Lost(through, end) => from <= *through && end.is_none_or(|end| from <= end.position),
+            Self::Trimmed(through) => from <= *through,
         }
     }
 
@@ -116,7 +117,7 @@ impl Answer {
                 Self::Records { term, runs }
             }
             1 => Self::NotNow,
-            2 => Self::Lost(number(r, "through")?),
+            2 => Self::Lost(number(r, "through")?, (!r.is_empty()).then(|| Place::read(r)).transpose()?),
             3 => Self::Trimmed(number(r, "through")?),
             _ => return Err(DecodeError::Invalid("answer")),
         })
@@ -130,7 +131,11 @@ impl Answer {
                 runs.iter().try_for_each(|run| run.encode(w))
             }
             Self::NotNow => w.u8(1),
-            Self::Lost(through) => w.u8(2).and_then(|()| w.u64(*through)),
+            Self::Lost(through, end) => {
+                w.u8(2)?;
+                w.u64(*through)?;
+                end.iter().try_for_each(|end| end.write(w))
+            }
             Self::Trimmed(through) => w.u8(3).and_then(|()| w.u64(*through)),
         }
     }
@@ -236,7 +241,7 @@ impl Upkeep {
             ("PULL", Self::Pull { from: 3, through: 7 }),
             ("PULLED", pulled(Answer::Records { term: 3, runs: [run].into() })),
             ("PULLED, wait", pulled(Answer::NotNow)),
-            ("PULLED, lost", pulled(Answer::Lost(5))),
+            ("PULLED, lost", pulled(Answer::Lost(5, Some(Place { term: 3, position: 6 })))),
             ("PULLED, gone", pulled(Answer::Trimmed(7))),
             ("FORGOT", Self::Forgot(0x22)),
             ("COMING", Self::Coming),

@@ -2,13 +2,14 @@
 //! on behind the rest once it has snapshots for that.
 
 use alloc::vec::Vec;
-use core::mem::discriminant;
+use core::mem::{discriminant, take};
 
 use super::pull::{Lack, Need, PATIENCE, Search, placed};
 use super::{Other, Phase, Replicated};
 use crate::identity::EntityId;
+use crate::log::MAX_RUN;
 use crate::replica::upkeep::Answer;
-use crate::replica::{Frame, In, Members, Place, Say};
+use crate::replica::{Frame, Hole, In, Members, Place, Say};
 use crate::time::Instant;
 
 /// So many more seconds a copy without a vote gives an archive that has stopped amid the records before a base; and any copy gives a
@@ -29,6 +30,31 @@ pub(super) struct Base {
     idle: u8,
     /// It does without those that it still lacks.
     pub has_searched: bool,
+    missing: Missing,
+}
+
+/// Records before a base that those who have answered lack for good.
+#[derive(Clone, Copy, Debug, Default)]
+struct Missing {
+    from: u64,
+    through: u64,
+    /// A disk has lost them, so later ones may still be there.
+    is_damage: bool,
+    /// Where the term of the first one ends, if anybody knows.
+    term_ends: Option<Place>,
+}
+
+impl Missing {
+    /// One more member lacks these.
+    fn narrow(&mut self, its: Self) {
+        let known = if self.from == its.from { *self } else { its };
+        *self = Self {
+            from: its.from,
+            through: known.through.min(its.through),
+            is_damage: known.is_damage || its.is_damage,
+            term_ends: known.term_ends.or(its.term_ends),
+        };
+    }
 }
 
 impl Base {
@@ -78,8 +104,8 @@ impl Replicated {
         }
         // For those of a hole the leader has asked them all.
         let sources = members.map_or_else(Vec::new, |members| self.sources(leader, members));
-        let (search, has_searched) = (Search::default(), sources.is_empty());
-        self.base = Some(Base { leader, link, frame, at, sources, search, idle: 0, has_searched });
+        let ((search, missing), has_searched) = (Default::default(), sources.is_empty());
+        self.base = Some(Base { leader, link, frame, at, sources, search, idle: 0, has_searched, missing });
         None
     }
 
@@ -110,6 +136,10 @@ impl Replicated {
             self.search(now, &mut base);
         }
         let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
+        if !has_all && base.has_searched && is_covered && self.bridge(now, &mut base) {
+            self.base = Some(base);
+            return true;
+        }
         if has_all || base.has_searched && is_covered {
             self.archive = None;
             self.raft(now, In::Frame { from: base.leader, frame: base.frame });
@@ -117,6 +147,42 @@ impl Replicated {
         }
         self.base = Some(base);
         false
+    }
+
+    /// Puts a hole in the place of damaged records, so that it can take those behind them. Whether it did.
+    fn bridge(&mut self, now: Instant, base: &mut Base) -> bool {
+        let (Phase::Keeping(replica, _), Say::Base { visible, listed, members, .. }) =
+            (&mut self.phase, &base.frame.say)
+        else {
+            return false;
+        };
+        let Missing { from, through, is_damage, term_ends } = take(&mut base.missing);
+        // A hole says that no voter has them, and states may go on without them for that.
+        let is_asked = |node: &EntityId| *node == self.me || base.sources.contains(node);
+        let is_lost = is_damage && members.voters().all(|voter| is_asked(&voter.node));
+        let is_next = is_lost && from == replica.committed + 1 && !planted!(DamageEndsSearch);
+        let Some(before) = replica.kept.outline.at(replica.committed).filter(|_| is_next) else {
+            return false;
+        };
+        let through = through.min(base.at.position).min(from + u64::from(MAX_RUN) - 1);
+        let end = term_ends.unwrap_or_else(|| {
+            // Their term is so old that all have forgotten it, as this copy will. Until then it must not say who has written them,
+            // and its own records there may be of the term that it takes for theirs.
+            self.disk.lineage.reigns.clear();
+            self.disk.keep_lineage();
+            replica.take_back(replica.committed);
+            if through == base.at.position {
+                base.at
+            } else {
+                Place { term: before.term.max(1), position: through }
+            }
+        });
+        let last = through.min(end.position);
+        let hole = Hole { visible: last.min(*visible), settled: (*listed, members.clone()) };
+        let run = hole.run(replica.log, Place { position: from, ..end }, last);
+        replica.learn(now, end.term, [run].into(), Some(base.at), &mut self.out);
+        (base.has_searched, base.idle) = (replica.committed < from, 0);
+        !base.has_searched
     }
 
     /// Asks the next member, or gives up.
@@ -151,6 +217,7 @@ impl Replicated {
         let is_gone = base.sources.iter().all(|node| base.search.lack_of(node) == Some(Lack::ForGood));
         if is_gone || base.idle > PATIENCE && !awaits_archive && !awaits_answer {
             (base.search, base.has_searched) = (Search::default(), true);
+            base.missing.is_damage &= is_gone;
         }
     }
 
@@ -168,15 +235,19 @@ impl Replicated {
             Answer::Records { term, runs } => {
                 // They may have been asked for under another leader, whose base was further on.
                 let runs = placed(from, runs).0.between(from, base.at.position);
-                replica.learn(now, term, runs, base.at.term, &mut self.out);
+                replica.learn(now, term, runs, Some(base.at), &mut self.out);
                 if replica.committed < from {
                     return base.search.pass(node, Lack::ForNow);
                 }
                 (base.idle, self.archive) = (0, self.trimming.keep.is_none().then_some((node, RESTART)));
             }
             Answer::NotNow => base.search.pass(node, Lack::ForNow),
-            Answer::Lost(_) | Answer::Trimmed(_) => {
-                self.archive.take_if(|(archive, _)| *archive == node);
+            Answer::Lost(through, _) | Answer::Trimmed(through) => {
+                let (is_damage, term_ends) =
+                    if let Answer::Lost(_, end) = answer { (true, end) } else { (false, None) };
+                base.missing.narrow(Missing { from, through, is_damage, term_ends });
+                // One that has lost these may have the next ones.
+                self.archive.take_if(|(archive, _)| *archive == node && !is_damage);
                 base.search.pass(node, Lack::ForGood);
             }
         }

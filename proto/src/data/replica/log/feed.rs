@@ -4,16 +4,20 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::pull::PULLS;
 use super::{OWN, Other, Phase, Replicated};
 use crate::identity::EntityId;
 use crate::log::{Cursor, MAX_RUN, Page, Part, Run};
 use crate::replica::disk::{RUNS, Runs, in_memory};
 use crate::replica::message::MAX_RUNS;
-use crate::replica::{Frame, Hole, In, Say};
-use crate::time::Instant;
+use crate::replica::{Frame, Hole, In, Replica, Say};
+use crate::storage::Ticket;
+use crate::time::{Duration, Instant};
 
 /// The [`weight`] of the batches that are under way to a follower. What comes meanwhile goes with the next one.
 const WINDOW: usize = 4 * MAX_RUNS;
+/// A read for a follower that takes so long hangs, unless a write may take longer.
+const STUCK: Duration = Duration::from_secs(3);
 
 /// A batch counts as one of full size, so that few are under way and each has many records. But one that cannot take another run counts
 /// by its bytes: else a window would hold only some kilobytes of small runs.
@@ -40,9 +44,22 @@ pub(super) struct Feed {
     pub is_behind: bool,
     /// It waits for the record at this position, which this copy cannot give.
     pub starved_at: Option<u64>,
+    /// What the disk reads for it, also for a PULL or an earlier term, and from when on that hangs.
+    pub read: Option<(Ticket, Instant)>,
 }
 
 impl Feed {
+    /// Whether the disk does not answer that read. A log that rests writes nothing, so nothing else would show it.
+    pub fn is_stuck(&self, now: Instant) -> bool {
+        self.read.is_some_and(|(_, at)| at <= now) && !planted!(ReadsUnwatched)
+    }
+
+    /// The same, if this copy leads, and the follower needs that for its next records or for those before a BASE.
+    pub fn waits_in_vain(&self, now: Instant, replica: &Replica) -> bool {
+        let wants = self.term == replica.term() && self.is_reading && self.wanted.is_some();
+        replica.is_leader() && (wants || self.is_behind && !self.is_reading) && self.is_stuck(now)
+    }
+
     /// [`Self::starved_at`], if the follower still waits there for the leader of this term: it may have got the record from another member.
     pub fn starved_in(&self, term: u64) -> Option<u64> {
         self.starved_at.filter(|at| self.term == term && self.wanted.is_some_and(|(from, _)| from <= *at))
@@ -63,9 +80,13 @@ impl Replicated {
             // Else a batch would count as under way that never leaves, and nothing would follow a hole.
             feed.wanted = feed.wanted.filter(|(from, _)| replica.lead.awaits_read(node, *from));
             let under_way: usize = feed.sent.iter().map(|(_, weight)| weight).sum();
-            let has_room = !feed.is_reading && under_way < WINDOW && !feed.awaits_hole();
+            let has_room = under_way < WINDOW && !feed.awaits_hole();
             let Some((from, through)) = feed.wanted.filter(|_| has_room) else { continue };
+            // A read may hang that was for records which the follower has by now.
             let is_recent = from >= self.disk.start;
+            if feed.is_reading && !is_recent {
+                continue;
+            }
             let mut runs = if is_recent { &self.disk.recent } else { &feed.ahead }.between(from, through);
             if runs.is_empty() && !is_recent && feed.asked != Some(from) {
                 (feed.asked, feed.is_reading) = (Some(from), true);
@@ -99,6 +120,18 @@ impl Replicated {
         has_any
     }
 
+    /// Notes what the disk reads for each other member. Whether any of that may yet come to hang.
+    pub(super) fn watch_reads(&mut self, now: Instant) -> bool {
+        let Phase::Keeping(replica, _) = &self.phase else { return false };
+        for Other { link, feed, .. } in self.others.values_mut() {
+            let ticket = self.disk.files.reading_for(|reader| [OWN | *link, PULLS | *link].contains(&reader));
+            if feed.read.map(|(ticket, _)| ticket) != ticket {
+                feed.read = ticket.map(|ticket| (ticket, now + STUCK.max(replica.write_limit())));
+            }
+        }
+        self.others.values().any(|other| other.feed.read.is_some() && !other.feed.is_stuck(now))
+    }
+
     /// Each new leader or link begins with a whole window, whatever still waits for the follower's disk. So one that is swamped drops
     /// further records, and does not answer the batches behind them: the leader would only send them again.
     pub(super) fn shed(&mut self, now: Instant, leader: EntityId, mut frame: Frame) -> Option<Frame> {
@@ -123,7 +156,7 @@ impl Replicated {
     pub(super) fn ask_for_dropped(&mut self) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         for (node, other) in &mut self.others {
-            if other.dropped.take_if(|_| self.disk.has_room()) == Some(replica.term()) {
+            if other.dropped.take_if(|_| self.disk.has_room(0)) == Some(replica.term()) {
                 replica.say(*node, Say::Fork { ends: replica.kept.outline.ends() }, &mut self.out);
             }
         }

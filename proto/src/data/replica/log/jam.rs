@@ -113,9 +113,7 @@ impl Replicated {
                 replica.commit(end.min(replica.lead.begins - 1), &mut self.out);
                 replica.settle(now, &mut self.out);
             }
-            Answer::Records { term, runs } if !follows => {
-                replica.learn(now, term, runs, u64::MAX, &mut self.out)
-            }
+            Answer::Records { term, runs } if !follows => replica.learn(now, term, runs, None, &mut self.out),
             _ => {}
         }
         if from == replica.committed + 1 {

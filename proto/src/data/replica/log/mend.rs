@@ -99,7 +99,7 @@ impl Replicated {
         match message {
             Upkeep::Holds(room, saved, open) => {
                 (other.room, other.open) = (room, open);
-                self.trimming.snapshots.hear(node, saved);
+                self.trimming.snapshots.hear(node, saved, other.lacks.1);
             }
             Upkeep::Size(bytes) => other.bytes = bytes,
             Upkeep::Pull { from, through } => self.take_pull(node, from, through),
@@ -222,7 +222,7 @@ impl Replicated {
                 self.give_fetched(from, runs);
             }
             Answer::NotNow => damage.search.pass(node, Lack::ForNow),
-            Answer::Lost(through) | Answer::Trimmed(through) => {
+            Answer::Lost(through, _) | Answer::Trimmed(through) => {
                 if !planted!(LostTooFar) {
                     damage.end = damage.end.min(through + 1);
                 }

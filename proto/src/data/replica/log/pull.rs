@@ -171,7 +171,7 @@ impl Replicated {
                 *runs = placed(from, runs.drain(..)).0.between(from, pull.through)
             }
             Answer::Trimmed(position) => other.trimmed = *position,
-            Answer::Lost(_) | Answer::NotNow => {}
+            Answer::Lost(..) | Answer::NotNow => {}
         }
         match need {
             Need::Damage => self.pulled_for_damage(node, from, answer),
@@ -218,6 +218,7 @@ impl Replicated {
         let Some(Pull { from, through }) = other.pulls.taken.take() else { return };
         other.pulls.pages[1] = Some(page.next);
         let before = |end: u64| self.disk.summary.applied.min(end.saturating_sub(1));
+        let lost = |end: u64| Answer::Lost(before(end), replica.kept.outline.end(from));
         let answer = match page.parts.as_deref() {
             Ok(parts @ [Part::Records { .. }, ..]) => {
                 let whole = parts.iter().map_while(|part| match part {
@@ -232,11 +233,9 @@ impl Replicated {
                 Answer::Records { term, runs }
             }
             Ok([Part::Lost { positions, why: Gone::Expired }, ..]) => Answer::Trimmed(before(positions.end)),
-            Ok([Part::Lost { positions, .. }, ..]) => Answer::Lost(before(positions.end)),
+            Ok([Part::Lost { positions, .. }, ..]) => lost(positions.end),
             // It still has those of later files.
-            Err(StoreError::NotFound) => {
-                self.disk.files.end_of_file(from).map_or(Answer::NotNow, |end| Answer::Lost(before(end)))
-            }
+            Err(StoreError::NotFound) => self.disk.files.end_of_file(from).map_or(Answer::NotNow, lost),
             Ok([]) | Err(_) => Answer::NotNow,
         };
         self.answer(node, from, answer);

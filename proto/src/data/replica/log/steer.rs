@@ -159,7 +159,7 @@ impl Replicated {
         replica.kept.alone(self.me, replica.last().position);
         replica.peers.clear();
         replica.follow(None);
-        (replica.is_changed, replica.wake, replica.tries) = (true, None, 0);
+        (replica.is_changed, replica.wake, replica.tries, replica.votes) = (true, None, 0, None);
         (self.disk.summary.log, *stand) = (replica.log, Stand::Renews);
         self.others.values_mut().for_each(Other::part);
         // What others hold is of the old log, and no position that is in a snapshot here may get another record.
@@ -335,7 +335,9 @@ impl Replicated {
                     self.told.push_back(Told::Send { to: *node, link: other.link, message });
                 }
             };
-            let is_starved = replica.is_some_and(|it| other.feed.starved_in(it.term()).is_some());
+            let is_starved = replica.is_some_and(|it| {
+                other.feed.starved_in(it.term()).is_some() || other.feed.waits_in_vain(now, it)
+            });
             tell(&mut other.standing.told_hangs, hangs, Message::Hangs);
             tell(&mut other.standing.told_starved, is_starved, Message::Starved);
         }
@@ -344,9 +346,7 @@ impl Replicated {
     /// Whether so many other voters take no records that the rest is no majority.
     pub(super) fn is_blocked(&self, replica: &Replica) -> bool {
         let cannot_write = |node: &EntityId| match self.others.get(node).filter(|_| replica.hears(node)) {
-            Some(it) => {
-                it.standing.hangs || it.room.is_full() || it.feed.starved_in(replica.term()).is_some()
-            }
+            Some(it) => it.standing.hangs || it.room.is_full() || it.standing.told_starved,
             // The leader may hear one that a follower does not.
             None => *node != self.me && replica.is_leader(),
         };
@@ -364,7 +364,8 @@ impl Replicated {
     /// The round trip within which a majority would answer this node. `None`: none would, its disk is not fit for it to lead, or it wants no vote yet.
     fn distance(&self, now: Instant, replica: &Replica) -> Option<Duration> {
         let wants_none = self.steering.is_on_trial && !replica.members().aim.contains(&(self.me, true));
-        if wants_none || hangs(now, replica) || self.disk.is_full() {
+        let is_stuck = self.others.values().any(|other| other.feed.is_stuck(now));
+        if wants_none || hangs(now, replica) || is_stuck || self.disk.is_full() {
             return None;
         }
         let rtts = || self.standings(replica).filter(|it| !it.hangs).filter_map(|it| it.rtt);
@@ -391,12 +392,18 @@ impl Replicated {
         let fit = || staying().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
         // One that has trimmed what this copy cannot give lets the follower begin behind that.
         let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
-        if let Some(position) = heard.filter_map(|(_, it)| it.feed.starved_in(replica.term())).min() {
+        if let Some(position) = heard.clone().filter_map(|(_, it)| it.feed.starved_in(replica.term())).min() {
             let has_trimmed =
                 |node: &EntityId| self.others.get(node).is_some_and(|it| it.trimmed >= position);
             if let Some((_, node)) = fit().filter(|(_, node)| has_trimmed(node)).min() {
                 return Some(node);
             }
+        }
+        let lag = |had| self.steering.commits.age(now, had);
+        let keeps_up = |node: &EntityId| replica.lead.matched(node).is_some_and(|had| lag(had) < LAG / 2);
+        let keeping_up = || fit().filter(|(_, node)| keeps_up(node)).min().map(|(_, node)| node);
+        if heard.clone().any(|(_, it)| it.feed.waits_in_vain(now, replica)) {
+            return keeping_up();
         }
         if is_chosen {
             return None;
@@ -405,12 +412,11 @@ impl Replicated {
             return Some(node);
         }
         // Others commit without its disk, which limits what it takes all the same.
-        let lag = |had| self.steering.commits.age(now, had);
-        if lag(replica.durable) >= LAG && !planted!(SlowLeads) {
-            let keeps_up = |node: &EntityId| replica.lead.matched(node).is_some_and(|had| lag(had) < LAG / 2);
-            if let Some((_, node)) = fit().filter(|(_, node)| keeps_up(node)).min() {
-                return Some(node);
-            }
+        if lag(replica.durable) >= LAG
+            && !planted!(SlowLeads)
+            && let Some(node) = keeping_up()
+        {
+            return Some(node);
         }
         let own = own?;
         let nearer = || fit().filter(|(distance, _)| own.saturating_sub(*distance) > GAIN.max(own / 4));
@@ -528,7 +534,7 @@ mod tests {
         copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
         copy.handle_link(NOW, OTHER, Link::Up(1));
         hello(&mut copy, 7);
-        copy.trimming.snapshots.hear(OTHER, snapshot(12));
+        copy.trimming.snapshots.hear(OTHER, snapshot(12), 0);
         copy
     }
 

@@ -228,13 +228,21 @@ impl Replicated {
     pub(super) fn without_snapshot(&self) -> Vec<EntityId> {
         let snapshots = &self.trimming.snapshots;
         let others = self.others.iter().filter(|(_, other)| other.is_up);
-        let others = others.map(|(node, other)| (*node, snapshots.has_heard(node).then_some(other.lacks)));
+        let others = others.map(|(node, other)| (*node, snapshots.has_heard(node).then_some(other.lacks.0)));
         let all = others.chain([(self.me, snapshots.own().map(|_| self.lacks_snapshot()))]);
         all.filter(|(_, lacks)| lacks.unwrap_or_else(|| snapshots.has_any())).map(|(node, _)| node).collect()
     }
 
     fn lacks_snapshot(&self) -> bool {
-        [self.gone(), self.mending.lost].into_iter().any(|position| self.trimming.snapshots.lacks(position))
+        let (snapshots, gone) = (&self.trimming.snapshots, self.gone());
+        snapshots.lacks(gone)
+            || snapshots.lacks(self.mending.lost)
+            || snapshots.is_outdone(self.last_missed())
+    }
+
+    /// The last record for readers that is gone.
+    fn last_missed(&self) -> u64 {
+        self.disk.visible_at(self.gone())
     }
 
     /// Does what follows from the state that it is in. Whether the replica was told something.
@@ -248,12 +256,13 @@ impl Replicated {
         let bound = if may_trim { self.trimming.snapshots.bound(self.me, &holders) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = bound.min(self.trimming.spare.unwrap_or(u64::MAX)).max(self.disk.summary.gone);
-        self.trimming.snapshots.count(self.me, &voters);
         self.trimming.snapshots.keep_away(|node| replica.members().list.iter().any(|it| it.node == *node));
         let lent = self.lend(now);
         let unneeded = if let Lent::RecordsBehind(had) = lent { unneeded.min(had) } else { unneeded };
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
+        self.trimming.snapshots.has_records(self.last_missed(), self.disk.summary.applied);
+        self.trimming.snapshots.count(self.me, &voters);
         self.say_what_it_holds();
         let gone = self.gone();
         self.beside.trim(self.disk.readable(0).start - 1);
@@ -375,8 +384,9 @@ impl Replicated {
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
             // Who has not said what it holds may have the snapshot.
             let lacks = lacks || !snapshots.has_heard(node) && own.iter().any(|saved| saved.needs(gone));
-            if core::mem::replace(&mut other.told_lacks, lacks) != lacks {
-                let message = Message::Lacks(lacks).bytes().into();
+            let gap = snapshots.gap();
+            if core::mem::replace(&mut other.told_lacks, (lacks, gap)) != (lacks, gap) {
+                let message = Message::Lacks(lacks, gap).bytes().into();
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });
             }
         }

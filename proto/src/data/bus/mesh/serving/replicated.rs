@@ -131,9 +131,14 @@ impl Image {
         fold.strip_prefix("events-").is_some_and(|hash| hash.len() == 32)
     }
 
+    /// Whether it has any event.
+    pub fn has_events(&self) -> bool {
+        self.events.bytes() > 0
+    }
+
     /// About how many bytes it takes.
     pub fn bytes(&self) -> u64 {
-        self.events.bytes()
+        self.events.bytes() + self.groups.bytes()
     }
 }
 

@@ -61,6 +61,13 @@ pub(super) struct Lent {
     places: Vec<([u8; 16], Vec<u8>)>,
 }
 
+impl Lent {
+    /// About how many bytes it takes; 0 without a group.
+    pub fn bytes(&self) -> u64 {
+        self.places.iter().map(|(mark, left)| (mark.len() + left.len()) as u64).sum()
+    }
+}
+
 /// The groups of a name, as one member has them.
 #[derive(Debug, Default)]
 pub(super) struct Lending {
@@ -353,6 +360,11 @@ mod tests {
         assert!(matches!(one.poll(NOW, WAY, PART), Some(Frame::Part { call: 7, .. })));
         assert_eq!(other.poll(NOW, WAY, PART), Some(Frame::Refused { call: 7, why: Why::Taken }));
         assert_eq!(other.logs.all["jobs"].lending.places[&[9; 16]].next, 4);
+        let Some(Event::Image { image: Some(image), .. }) = tell(&mut other, Keeping::Show { answer: 2 })
+        else {
+            panic!("it shows what it has")
+        };
+        assert!(!image.has_events() && image.bytes() > 16, "the groups count for the pace of snapshots");
         let whole = noted(&first, 4);
         assert_eq!(read("other", &whole), None);
         assert!((0..first.len()).all(|len| read("jobs", &whole[..len]).is_none()));
