@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use net_proto::storage::{StoreOp, Stored};
 use net_proto::time::Duration;
@@ -157,7 +157,7 @@ impl Crew {
     /// None of these calls ends in this time.
     pub fn wait<T>(&mut self, rule: &str, time: Duration, calls: &[Receiver<T>]) -> Outcome {
         self.world.run_for(time)?;
-        self.holds(rule, calls.iter().all(|call| call.try_recv().is_err()))
+        self.holds(rule, calls.iter().all(|call| matches!(call.try_recv(), Err(TryRecvError::Empty))))
     }
 
     /// A call that has to end,
@@ -327,10 +327,15 @@ impl Crew {
     pub fn damages(&self, node: u32, sought: &[u8]) -> Outcome {
         let (file, at) =
             self.place(node, sought).ok_or_else(|| self.failure(format!("durable: {node} lacks a write")))?;
-        let mut bytes = self.folder(node, RECORDS).content(&file).unwrap_or_default();
-        bytes[at] ^= 1;
-        self.folder(node, RECORDS).put(&file, &bytes);
+        self.flips(node, &file, at);
         Ok(())
+    }
+
+    /// The same at a [place](Self::place) that was found earlier.
+    pub fn flips(&self, node: u32, file: &str, at: usize) {
+        let mut bytes = self.folder(node, RECORDS).content(file).unwrap_or_default();
+        bytes[at] ^= 1;
+        self.folder(node, RECORDS).put(file, &bytes);
     }
 
     // --- the log

@@ -221,3 +221,38 @@ pub(super) fn stale(crew: &mut Crew) -> Outcome {
     let is_right = matches!(entry, Entry::Record(it) if it.value == Kind::Marked.record(0));
     crew.holds("same: it gets the committed one", is_right)
 }
+
+/// The leader has trimmed, and the only archive has lost a commit. A new one gets those behind it, too, and can lead.
+pub(super) fn amid_archive(crew: &mut Crew) -> Outcome {
+    crew.open_as(&VOTERS, &|log| log.keep(KEEP))?;
+    crew.closes(3)?;
+    crew.open(&[3])?;
+    crew.elects(1)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    let marked = crew.appends(3, Kind::Marked, 0)?;
+    crew.elects(2)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    // The last record of one term, or the first one of the next.
+    let is_last = crew.case([true, false]);
+    let sought = if is_last { Kind::Marked.record(0) } else { b"\0replica".into() };
+    crew.world.run_for(WATCH)?;
+    let (file, at) = crew.place(3, &sought).unwrap_or_default();
+    crew.elects(1)?;
+    crew.trim(&[1, 2])?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    crew.flips(3, &file, at);
+    crew.open_as(&[1, 2], &|log| log.keep(KEEP))?;
+    crew.open(&[3])?;
+    crew.open(&[SPARE])?;
+    crew.names(&[SPARE, 1, 2])?;
+    crew.elects(SPARE)?;
+    crew.closes(3)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.latest(SPARE)?;
+    if is_last {
+        crew.records.remove(&marked);
+    }
+    crew.has_all(SPARE)?;
+    let is_there = crew.finds(SPARE, marked)?;
+    crew.equal("lost: a reader is told of a record that nobody has", is_there, !is_last)
+}

@@ -3,7 +3,7 @@
 use net_sdk::FoldError;
 use net_sdk::db::{Models, NetDb, Status};
 
-use super::crew::{Crew, KEEP, Outcome};
+use super::crew::{Crew, KEEP, Outcome, VOTERS};
 use crate::grammar::work::ms;
 
 /// What the database shows after so many steps of [`change`]; the last leaves it as it began.
@@ -79,6 +79,44 @@ pub(super) fn closed(crew: &mut Crew) -> Outcome {
         let found = crew.does(1, "state: it goes on", read)?;
         crew.equal("state: it has the change", found.as_str(), SHOWN[(step + 1) % SHOWN.len()])?;
         crew.open(&[2])?;
+    }
+    Ok(())
+}
+
+/// What a member shows when it has the latest, and all fields of all rows. Not by serde: that would leave out what a snapshot does.
+fn rows(crew: &mut Crew, node: u32, db: &NetDb) -> Outcome<(String, String)> {
+    let (latest, db) = (crew.latest(node)?, db.clone());
+    crew.does(node, "state: it goes on", async move {
+        let state = db.fold().through(latest).await?;
+        let all = (Vec::from_iter(state.tasks.iter()), Vec::from_iter(state.memories.iter()));
+        Ok::<_, FoldError>((shown(&state), format!("{all:?}")))
+    })
+}
+
+/// After each kind of change a member goes on from its own snapshot, or from that of another one. It has the same as one that has
+/// applied each record.
+pub(super) fn restored(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let (witness, mut id, is_own) = (opens(crew, 1)?, 0, crew.case([true, false]));
+    for step in 0..SHOWN.len() {
+        let db = witness.clone();
+        let call = async move { change(&db, step, &mut id).await.map(|()| id) };
+        id = crew.does(1, "available: a change is made", call)?;
+        let due = rows(crew, 1, &witness)?;
+        crew.equal("state: it has the change", due.0.as_str(), SHOWN[(step + 1) % SHOWN.len()])?;
+        if is_own {
+            let db = opens(crew, 2)?;
+            rows(crew, 2, &db)?;
+            crew.on(2, "closed: a database is", async move { db.close().await })?;
+        } else {
+            crew.trim(&VOTERS)?;
+        }
+        crew.stops(2)?;
+        crew.open(&[2])?;
+        let db = opens(crew, 2)?;
+        let found = rows(crew, 2, &db)?;
+        crew.equal("state: a snapshot has all that the records give", found, due)?;
+        crew.on(2, "closed: a state is", async move { db.fold().close().await })?;
     }
     Ok(())
 }

@@ -6,9 +6,10 @@ use net_proto::bus::mesh::{Hosting, Image};
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::{Channel, ChannelError, Guard, Mesh, Right, rt};
 
-use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, PATIENCE, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 
 const CHANNEL: &str = "news";
 /// More events than a drill has.
@@ -150,4 +151,31 @@ pub(super) fn dropped(crew: &mut Crew) -> Outcome {
         Ok::<_, ChannelError>(())
     })?;
     come(crew, 0..20)
+}
+
+/// The leader has got the first one or not, and the member cannot tell. It is in the log once, before those that have waited behind it.
+pub(super) fn doubted(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    let (_other, channel) = (open(crew, 2, MANY)?, open(crew, 3, MANY)?);
+    publish(crew, 3, &channel, 0..1)?;
+    crew.cuts(3, true);
+    crew.world.link(3, 1).config.cut = crew.case([true, false]);
+    for number in 1..4 {
+        let its = channel.clone();
+        crew.does(3, "events: one is published", async move { its.publish_bytes(CHANNEL, [number]) })?;
+        crew.world.run_for(WATCH / 16)?;
+    }
+    // Else its lane would still bring that.
+    crew.kills(1);
+    crew.cuts(3, true);
+    crew.open(&[1])?;
+    crew.world.run_for(WATCH)?;
+    (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+    // Once it has read the snapshot, it sends all again that waits.
+    crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
+    crew.cuts(3, false);
+    crew.shows(3, "told: a record of a member is in doubt", PATIENCE, &|it| it.unsure > 0)?;
+    publish(crew, 3, &channel, 4..6)?;
+    come(crew, 0..6)
 }

@@ -1,6 +1,6 @@
 //! Who leads, where the settings or the disks make that hard.
 
-use super::crew::{Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -50,4 +50,51 @@ pub(super) fn preferred(crew: &mut Crew) -> Outcome {
         crew.world.run_for(WATCH / 4)?;
     }
     crew.shows(node, "asked: the preferred voter leads", ms(0), &|it| it.leader == Some(id))
+}
+
+/// The log rests, so nothing is written. Only the voter that comes back needs that disk.
+pub(super) fn unread(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.stops(3)?;
+    (0..3).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    // Now it has them only on its disk.
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.elects(1)?;
+    if crew.case([false, true]) {
+        let (log, id) = (crew.log(1), crew.id(1));
+        crew.does(1, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+    }
+    crew.world.run_for(WATCH)?;
+    crew.folder(1, RECORDS).stall();
+    crew.open(&[3])?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.folder(1, RECORDS).go_on();
+    crew.has_all(3)
+}
+
+/// Each commit takes longer than a leader is to wait for it. They wait longer in the end.
+pub(super) fn impatient(crew: &mut Crew) -> Outcome {
+    let nodes = &VOTERS[..crew.case([1, 3])];
+    crew.open_as(nodes, &|log| log.replicas(nodes.len()).timeouts(ms(150), ms(300)))?;
+    nodes.iter().for_each(|node| crew.folder(*node, RECORDS).worsen(0, &DiskFault::Slow(ms(700))));
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.appends(1, Kind::Plain, 0).map(drop)
+}
+
+/// The majority needs a slow disk. Whoever has a fast one loses its patience before the votes are written: the old leader, or its successor too.
+pub(super) fn uneven(crew: &mut Crew) -> Outcome {
+    let nodes = [1, 2, 3, 4, 5];
+    crew.open_as(&nodes, &|log| log.replicas(5))?;
+    crew.elects(1)?;
+    let (fast, disk) = crew.case([(1, 450), (2, 400)]);
+    nodes[fast..].iter().for_each(|node| crew.folder(*node, RECORDS).worsen(0, &DiskFault::Slow(ms(disk))));
+    (0..5).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    let before = crew.status(1)?.term;
+    for node in [2, 1] {
+        crew.elects(node)?;
+        crew.appends(1, Kind::Plain, 0)?;
+    }
+    let terms = crew.status(1)?.term - before;
+    crew.holds(&format!("asked: two hand-overs take few elections, and have taken {terms}"), terms <= 12)
 }

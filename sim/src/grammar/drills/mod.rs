@@ -118,6 +118,14 @@ const ALL: &[(&str, Drill)] = &[
     ("the only member in reach has another record than a damaged one", damage::stale),
     ("one leader after the other sends records to a disk that hangs", edges::swamped),
     ("the grant of a member expires while the log rests", outdated::grant),
+    ("the only archive has lost a record when a new one comes", damage::amid_archive),
+    ("nobody has made the snapshot that a new voter needs", trimmed::unmade),
+    ("a new state is all that one member has of removed records", trimmed::one_disk),
+    ("the disk of a leader hangs when a voter needs old records", leaders::unread),
+    ("all disks are slower than a leader is to wait", leaders::impatient),
+    ("the lead moves while the majority needs a slow disk", leaders::uneven),
+    ("a database goes on from a snapshot after each kind of change", database::restored),
+    ("an event is on its way while its member misses records", events::doubted),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -2,7 +2,9 @@
 
 use net_sdk::log::{Entry, Stall, Start};
 
-use super::crew::{Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{
+    ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
 use super::tally::{Kind, OLD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -130,4 +132,43 @@ pub(super) fn archive(crew: &mut Crew) -> Outcome {
     crew.open(&[1])?;
     let is_there = crew.finds(1, last)?;
     crew.holds("kept: an archive has the last record that it has confirmed", is_there)
+}
+
+/// Only the old voter has all records, and has closed the state. `members` says `Ok` when that has been open again.
+pub(super) fn unmade(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.keep = KEEP;
+    crew.open(&[2])?;
+    crew.trim(&[2])?;
+    crew.stops(2)?;
+    crew.compute(&[1], OLD)?;
+    crew.rests(1)?;
+    crew.open(&[2])?;
+    let asks = crew.case([1, 2]);
+    let (log, id) = (crew.log(asks), crew.id(2));
+    let call = async move { log.members([id]).await };
+    crew.fails(asks, "state: no change is done while the new voter lacks it", call, |_| true)?;
+    crew.compute(&[1], OLD)?;
+    crew.names(&[2])?;
+    crew.kills(1);
+    crew.compute(&[2], OLD)?;
+    crew.agree(&[2], &[])
+}
+
+/// The other voters have removed its first records. Its member is gone for good as soon as it has opened.
+pub(super) fn one_disk(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    // It has them in memory, or on its disk.
+    let trims = crew.case([true, false]);
+    if !trims {
+        crew.closes(1)?;
+        crew.open_as(&[1], &|log| log.keep(ALL))?;
+    }
+    crew.trim(&VOTERS[usize::from(!trims)..])?;
+    [2, 3].into_iter().try_for_each(|node| crew.closes(node))?;
+    crew.open(&[2, 3])?;
+    crew.compute(&[1], OLD)?;
+    crew.kills(1);
+    crew.compute(&[2], OLD)?;
+    crew.agree(&[2], &[])
 }
