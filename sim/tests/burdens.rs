@@ -15,16 +15,8 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
-use crate::holes::elect;
+use crate::forgetful::three;
 use crate::mended::{LOG, SNAPSHOTS};
-
-/// Three voters, of which the first one leads, and one more machine.
-fn three(keep: u64) -> Machines {
-    let mut all = Machines::new(&[""; 4]);
-    all.open(0..3, |log| log.voters((0..3).map(id)).keep(keep));
-    elect(&mut all, 0);
-    all
-}
 
 fn channel(all: &mut Machines, host: u32, name: &str) -> Channel {
     let opening = all.node(host).channel(name).on(&all.log(host));
@@ -33,7 +25,7 @@ fn channel(all: &mut Machines, host: u32, name: &str) -> Channel {
 
 #[test]
 fn a_reader_that_looks_all_the_time_does_not_starve_its_state() {
-    let mut all = three(u64::MAX);
+    let mut all = three(4, u64::MAX);
     let log = all.log(0);
     all.on(0, async move {
         let state = log.fold::<Tally<false>>().await.unwrap();
@@ -48,13 +40,13 @@ fn a_reader_that_looks_all_the_time_does_not_starve_its_state() {
             rt::sleep(10 * MS).await;
         }
         let last = log.latest().await.unwrap();
-        assert_eq!(rt::timeout(500 * MS, state.through(last)).await.unwrap().unwrap().0, 20_000);
+        assert_eq!(rt::timeout(500 * MS, state.through(last)).await.unwrap().unwrap().0, 1 + 20_000);
     });
 }
 
 #[test]
 fn events_do_not_wait_for_snapshots_that_are_made_for_a_full_member() {
-    let mut all = three(KEEP);
+    let mut all = three(4, KEEP);
     all.open([3], |log| log.learner());
     all.log(3);
     let plant = channel(&mut all, 0, "plant");
@@ -92,7 +84,7 @@ fn put_off(all: &mut Machines, jobs: &Channel, count: u64) {
 #[test]
 fn events_that_a_group_passes_do_not_each_bring_a_note_with_all_its_jobs() {
     for (unfinished, name) in [(1_000, "jobs/other"), (4_096, "jobs/slow")] {
-        let mut all = three(u64::MAX);
+        let mut all = three(4, u64::MAX);
         let log = all.log(0);
         let opening = all.node(0).channel("jobs/*").keep(5_000, 64 << 20).on(&log);
         let jobs = all.on(0, async { opening.open().await.unwrap() });
@@ -173,7 +165,7 @@ fn a_job_that_ends_the_program_which_lends_it_is_put_aside() {
 
 #[test]
 fn a_name_that_lists_its_users_does_not_open_in_a_log_that_anybody_may_copy() {
-    let mut all = three(KEEP);
+    let mut all = three(4, KEEP);
     let (mesh, log, only) = (all.node(0), all.log(0), || Access::Only([id(1)].into()));
     all.on(0, async move {
         for (readers, writers) in [(only(), Access::Anyone), (Access::Anyone, only())] {
@@ -186,7 +178,7 @@ fn a_name_that_lists_its_users_does_not_open_in_a_log_that_anybody_may_copy() {
 
 #[test]
 fn a_leader_takes_no_more_than_4_mib_for_its_disk_however_many_members_append() {
-    let mut all = three(8 << 20);
+    let mut all = three(4, 8 << 20);
     all.open([3], |log| log.keep(8 << 20));
     all.world.disk(0, LOG).worsen(0, &DiskFault::Slow(100 * MS));
     all.append(3);
