@@ -7,8 +7,9 @@ use net_proto::replica::Wish;
 use net_proto::time::Duration;
 
 use super::disks;
-use super::faults::ALONE;
+use super::errands::Stage;
 use super::hunt::all_but;
+use super::marks::ALONE;
 use super::trial::{FOUNDED, REPLACED, election};
 use super::truth::{Phase, Truth};
 use super::work::Work;
@@ -30,24 +31,6 @@ const TRIMMED: Duration = ms(4_000);
 const SLOW: Duration = ms(2_000);
 /// The cut goes on in such steps.
 const STEP: Duration = ms(100);
-
-/// What the applications do meanwhile.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// What they like.
-    #[default]
-    Free,
-    /// No job is finished, and they publish until there are so many.
-    Piling(u64),
-    /// This member is cut off, and its own worker does not finish what it begins now.
-    Away(u32),
-    /// They append large records.
-    Filling,
-    /// Its worker joins anew all the time, and so asks this member first.
-    Back(u32),
-    /// The others close the channel and the name of the bus.
-    Alone(u32),
-}
 
 pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
     let enter = |stage| truth.stacked(|it| it.stage = stage);

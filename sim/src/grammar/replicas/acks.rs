@@ -6,7 +6,7 @@ use net_proto::replica::{Frame, Say};
 use net_proto::time::Duration;
 
 use super::disks::term_at;
-use super::faults::COMPARED;
+use super::marks::COMPARED;
 use super::promises::frames;
 use super::truth::Truth;
 use crate::checkers::{Broken, Checker, Seen, Wants};

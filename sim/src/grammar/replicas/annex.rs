@@ -7,8 +7,9 @@ use net_proto::bus::mesh::Image;
 use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 
-use super::faults::{BARRED, UNUSED, WITHDRAWN};
+use super::errands::Chore;
 use super::hunt::all_but;
+use super::marks::{BARRED, UNUSED, WITHDRAWN};
 use super::trial::{FOUNDED, STEADY};
 use super::truth::{Phase, Truth};
 use super::work::Work;
@@ -28,37 +29,6 @@ const HOLDS: Duration = ms(6_000);
 const HANGS: Duration = ms(15_000);
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x616e_6e65;
-
-/// What a member does with that log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Chore {
-    /// It opens the state and the channel, or closes them.
-    Use,
-    Leave,
-    /// It waits for the latest record,
-    Ask,
-    /// and then forgets both.
-    Forget,
-    /// It lets nobody else write the channel.
-    Guard,
-    /// It publishes an event, and waits until that is stored or refused.
-    Publish,
-}
-
-/// What a node is to do with that log, and what has come of it.
-#[derive(Debug, Default)]
-pub(super) struct Annex {
-    /// It is to have it open, and these vote.
-    pub voters: Option<Vec<EntityId>>,
-    /// While it has: the folds that its status shows.
-    pub folds: Option<Vec<String>>,
-    /// It finds a member that serves the channel.
-    pub is_served: bool,
-    /// It is to do this, and is not through yet.
-    pub chore: Option<Chore>,
-    /// Its last event was refused.
-    pub is_refused: bool,
-}
 
 fn order(world: &mut World, truth: &Truth, node: u32, chore: Chore) -> Result<(), Failure> {
     truth.of(node, |it| it.annex.chore = Some(chore));

@@ -6,13 +6,11 @@ use std::mem::replace;
 use std::ops::Range;
 
 use net_proto::bus::mesh::Image;
-use net_proto::codec::{DecodeError, Reader, Wire};
-use net_proto::identity::EntityId;
-use net_proto::log::REPLICA;
-use net_proto::replica::Members;
+use net_proto::codec::Reader;
 use net_proto::storage::{StoreOp, Stored};
 
 use super::commits::{Commit, HEADER, backwards, commits, most, oldest};
+use super::kept::{Mark, numbers, remembers};
 use super::stacked::{BUS, CHANNEL};
 use super::truth::{Phase, Truth};
 use super::work::{HEAVY, KEEP, Work};
@@ -160,99 +158,6 @@ pub(super) fn back_up(world: &World, truth: &Truth, node: u32) {
     truth.of(node, |it| it.has_backup = true);
 }
 
-/// What a mark `replica` says.
-struct Mark {
-    copy: u64,
-    term: u64,
-    vote: u64,
-    /// Term and position of the last record.
-    last: (u64, u64),
-    /// The same of the base, and of the last record of each term behind it.
-    ends: Vec<(u64, u64)>,
-    /// Position of the list of members that is not known to be committed.
-    listed: Option<u64>,
-    /// The newest list.
-    members: Members,
-    voters: usize,
-    /// How many copies have got or lost their vote by that list.
-    step: usize,
-    /// That list changes who keeps the log, and with it what was agreed about the leader or the voters.
-    drops_policy: bool,
-}
-
-impl Mark {
-    fn of(commit: &Commit) -> Option<Self> {
-        Self::read(&mut Reader::new(commit.content.marks.get(REPLICA)?)).ok()
-    }
-
-    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let version = r.u8("version")?;
-        let (copy, term, vote) = (r.u64("copy")?, r.u64("term")?, r.u64("vote")?);
-        if version >= 2 {
-            r.u64("leader")?;
-        }
-        let mut last = (r.u64("term")?, r.u64("position")?);
-        let mut ends = vec![last];
-        for _ in 0..r.u16("terms")? {
-            last = (r.u64("term")?, r.u64("position")?);
-            ends.push(last);
-        }
-        r.u64("position")?;
-        let settled = Members::decode(r)?;
-        let (mut listed, mut members) = (None, settled.clone());
-        let voting = |members: &Members| -> BTreeSet<u64> {
-            members.list.iter().filter(|member| member.votes).map(|member| member.replica).collect()
-        };
-        let before = voting(&settled);
-        for _ in 0..r.u16("lists")? {
-            (listed, members) = (Some(r.u64("position")?), Members::decode(r)?);
-        }
-        let voters = voting(&members);
-        // A new copy has had no list.
-        let step = if before.is_empty() { 0 } else { before.symmetric_difference(&voters).count() };
-        let drops_policy = !before.is_empty() && drops_policy(&settled, &members);
-        Ok(Self { copy, term, vote, last, ends, listed, members, voters: voters.len(), step, drops_policy })
-    }
-}
-
-/// A preferred voter stays so until it is to lose its vote, or a list changes nothing else. Voters that were named stay so for ever.
-fn drops_policy(before: &Members, after: &Members) -> bool {
-    let stays = before.policy.preferred.filter(|node| after.aim.contains(&(*node, true)));
-    let is_same = (&before.list, &before.aim, before.policy.is_placed)
-        == (&after.list, &after.aim, after.policy.is_placed);
-    !is_same && after.policy.preferred != stays || after.policy.is_placed && !before.policy.is_placed
-}
-
-/// Whether each mark of a copy fits those before it, and its records. The last commit of a file may be torn.
-fn remembers(files: &[(String, Vec<u8>)]) -> Verdict {
-    let mut before: Option<Mark> = None;
-    for (_, bytes) in files {
-        let mut whole = commits(bytes);
-        whole.pop();
-        for (mark, commit) in whole.iter().filter_map(|commit| Some((Mark::of(commit)?, commit))) {
-            if let Some(Mark { term, vote, .. }) = before.filter(|it| it.copy == mark.copy)
-                && (mark.term < term || mark.term == term && ![0, mark.vote].contains(&vote))
-            {
-                return Err(format!("marks: it has forgotten term {term}, or its vote in it"));
-            }
-            if let Some(at) = mark.listed.filter(|at| *at > mark.last.1 || commit.has_no_list(*at)) {
-                return Err(format!("marks: it goes by a list of members at {at}, where its log has none"));
-            }
-            if mark.step > 1 {
-                return Err(format!("steps: one list of members changes {} votes", mark.step));
-            }
-            if mark.drops_policy {
-                return Err(
-                    "aim: a change of the members forgets who is preferred, or that the voters were named"
-                        .into(),
-                );
-            }
-            before = Some(mark);
-        }
-    }
-    Ok(())
-}
-
 /// Fails the run if somebody led before a majority had its vote on disk. Only where all commits can still be read.
 pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
     let mut all: Vec<(u32, Mark)> = Vec::new();
@@ -296,25 +201,6 @@ pub(super) fn term_at(disk: &Disk, copy: Option<u64>, term: u64, position: u64) 
     }
     let behind = if copy.is_some() { mark.last.0 } else { term };
     Some(mark.ends.iter().find(|(_, end)| position <= *end).map_or(behind, |(term, _)| *term))
-}
-
-/// Whether a copy of this node has synced what it needs to get a vote in that term: a record of the term, and a list by which it is to
-/// get one. One that has a later term may have removed that since.
-pub(super) fn was_ready(disk: &Disk, node: EntityId, term: u64) -> bool {
-    let is_ready = |mark: Mark| {
-        let Members { list, aim, .. } = &mark.members;
-        let own = list.iter().find(|it| it.replica == mark.copy && !it.votes);
-        mark.term > term
-            || mark.last.0 == term && own.is_some_and(|it| it.is_heir || aim.contains(&(node, true)))
-    };
-    let has = |file: &[u8]| backwards(file).filter_map(|commit| Mark::of(&commit)).any(is_ready);
-    disk.find_synced(|name, file| (name.starts_with('0') && has(file)).then_some(())).is_some()
-}
-
-/// The numbers that a copy has had. The last commit of a file may be torn.
-fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
-    let whole = files.iter().flat_map(|(_, bytes)| backwards(bytes).skip(1));
-    whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
 pub(super) fn is_named(snapshot: &str) -> bool {

@@ -5,11 +5,11 @@
 use net_proto::replica::Voters;
 use net_proto::time::Duration;
 
-use super::faults::{JOINED, UNDECIDED};
 use super::hunt::all_but;
+use super::marks::{JOINED, UNDECIDED};
 use super::trial::{FOUNDED, STEADY};
 use super::truth::{Phase, Truth};
-use super::work::Work;
+use super::work::{Keeper, Work};
 use crate::grammar::work::ms;
 use crate::keyed::{Domain, Rng};
 use crate::plan::{Fault, Nodes, What};
@@ -23,18 +23,6 @@ pub(super) const OTHER: &str = "stock";
 const WITHOUT: Duration = ms(12_000);
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x636f_6d65;
-
-/// Why the copy is of no use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Keeper {
-    Closed,
-    /// Its node has started anew, and has not opened it since.
-    Restarted,
-    CutOff,
-    /// Its node is down, and starts anew while they wait.
-    Down,
-    ClosedAndCutOff,
-}
 
 pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, how: Keeper) -> Result<(), Failure> {
     let rng = &mut Rng::new(work.seed, Domain::Application, KEY);

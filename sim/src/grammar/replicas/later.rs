@@ -7,8 +7,9 @@ use net_proto::time::Duration;
 use super::absence::GONE;
 use super::commits::{newest, oldest};
 use super::disks;
-use super::faults::{BLINKED, DOUBTED, STUMBLED, WOKEN};
+use super::errands::{Crowd, Stream};
 use super::hunt::all_but;
+use super::marks::{BLINKED, DOUBTED, STUMBLED, WOKEN};
 use super::trial::{FOUNDED, REPLACED, election};
 use super::truth::{Phase, Truth};
 use super::work::Work;
@@ -27,28 +28,6 @@ const TRIMMED: Duration = ms(4_000);
 const STEP: Duration = ms(100);
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x6c61_7465;
-
-/// What a node is to do with names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Crowd {
-    /// It appends under more of them than a leader remembers.
-    Names,
-    /// It repeats the oldest appends of others.
-    Repeats,
-}
-
-/// How far a node is with publishing into a cut.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stream {
-    #[default]
-    Off,
-    /// It is to publish nothing more,
-    Asked,
-    /// and all that it has is stored.
-    Ready,
-    /// It publishes all the time, and does not wait until that is stored.
-    Flows,
-}
 
 /// A member is cut off for so many steps.
 fn cut(world: &mut World, work: &Work, node: u32, steps: u32) -> Result<(), Failure> {

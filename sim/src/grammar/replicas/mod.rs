@@ -11,14 +11,18 @@ mod annex;
 mod archive;
 mod commits;
 mod disks;
+mod errands;
 mod faults;
 mod features;
 mod healed;
 mod hunt;
 mod jobs;
+mod kept;
 mod latecomers;
 mod later;
+mod ledger;
 mod lists;
+mod marks;
 mod outages;
 pub(super) mod promises;
 mod ruins;
@@ -44,8 +48,9 @@ use truth::{Phase, Truth};
 use user::User;
 use work::{LARGE, SMALL, Trial, Work};
 
-pub use faults::{RARE, REQUIRED, swarm};
+pub use faults::swarm;
 pub use features::features;
+pub use marks::{RARE, REQUIRED};
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {

@@ -6,7 +6,7 @@ use net_proto::log::Sizes;
 use net_proto::replica::{Opening, Replicated, Voters};
 use net_proto::time::Instant;
 
-use super::faults::IMAGINED;
+use super::marks::IMAGINED;
 use super::truth::Truth;
 use crate::disk::{Disk, Image};
 use crate::grammar::work::{Verdict, ms};

@@ -12,7 +12,7 @@ use net_proto::time::Duration;
 
 use super::commits::end;
 use super::disks::{is_named, last_vote};
-use super::faults::{ACKNOWLEDGED, VOTED};
+use super::marks::{ACKNOWLEDGED, VOTED};
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};

@@ -6,7 +6,7 @@
 use net_proto::time::Duration;
 
 use super::disks;
-use super::faults::RESCUED;
+use super::marks::RESCUED;
 use super::trial::FOUNDED;
 use super::truth::Truth;
 use super::work::Work;

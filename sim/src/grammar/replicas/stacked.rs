@@ -8,7 +8,7 @@ use net_proto::identity::EntityId;
 use net_sdk::db::{Change, Models};
 use net_sdk::fold::Fold;
 
-use super::absence::Stage;
+use super::errands::Stage;
 use super::jobs::Jobs;
 use crate::grammar::work::Verdict;
 use crate::keyed::mix;

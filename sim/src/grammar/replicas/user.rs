@@ -26,12 +26,12 @@ use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::log::{Entry, Gone, LogError, MemberStatus, Refused, Start, Status};
 use net_sdk::{Mesh, ReplicatedLog, ReplicatedLogBuilder, rt};
 
-use super::absence::Stage;
-use super::faults::{
+use super::errands::Stage;
+use super::lists::Lists;
+use super::marks::{
     ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, IN_DOUBT, LEADS, PREFERRED, RECOVERED, REFUSED,
     RELIEVED, REPEATED, RESTORED, TRIMMED, UNSURE,
 };
-use super::lists::Lists;
 use super::trial::hand_over;
 use super::truth::{Answer, Life, Named, Phase, Truth, sum};
 use super::work::{BULKY, KEEP, LARGE, LINGER, Work, body, number};

@@ -5,7 +5,6 @@ use std::ops::Range;
 use net_proto::time::Duration;
 use net_sdk::log::WhenFull;
 
-use super::latecomers::Keeper;
 use super::stacked;
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
@@ -382,4 +381,16 @@ impl Work {
     pub const fn bears_damage(&self) -> bool {
         self.least >= 3 && !self.trims
     }
+}
+
+/// Why the copy that [latecomers](super::latecomers) find is of no use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Keeper {
+    Closed,
+    /// Its node has started anew, and has not opened it since.
+    Restarted,
+    CutOff,
+    /// Its node is down, and starts anew while they wait.
+    Down,
+    ClosedAndCutOff,
 }

@@ -4,7 +4,8 @@ use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::Status;
 use net_sdk::{Channel, ChannelError, Guard, Mesh, ReplicatedLog, Right, rt};
 
-use super::super::annex::{ANNEX, Chore, NOTICES};
+use super::super::annex::{ANNEX, NOTICES};
+use super::super::errands::Chore;
 use super::{Ended, Sum, User};
 use crate::grammar::work::ms;
 

@@ -5,8 +5,8 @@ use std::future::pending;
 use net_sdk::net::{Cursor, Item, PollRequest, SdkError};
 use net_sdk::{Mesh, Net, rt};
 
-use super::super::absence::Stage;
-use super::super::faults::{AWAITED, FLUSHED, UNSERVED};
+use super::super::errands::Stage;
+use super::super::marks::{AWAITED, FLUSHED, UNSERVED};
 use super::super::stacked::{BUS, SHARDS};
 use super::super::truth::Phase;
 use super::super::work::{body, number};

@@ -2,8 +2,8 @@
 
 use net_sdk::{ReplicatedLog, rt};
 
-use super::super::faults::FORGOTTEN;
-use super::super::later::Crowd;
+use super::super::errands::Crowd;
+use super::super::marks::FORGOTTEN;
 use super::{Ended, LOOK, User};
 use crate::sometimes;
 

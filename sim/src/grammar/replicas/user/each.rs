@@ -3,7 +3,7 @@
 use net_sdk::fold::{FoldError, Folded};
 use net_sdk::rt;
 
-use super::super::faults::OUTRUN;
+use super::super::marks::OUTRUN;
 use super::{Ended, LOOK, Sum, User};
 use crate::grammar::work::ms;
 use crate::sometimes;

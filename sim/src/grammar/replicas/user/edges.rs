@@ -3,7 +3,7 @@
 use net_sdk::ReplicatedLog;
 use net_sdk::log::{Entry, Gone, Start};
 
-use super::super::faults::EDGE;
+use super::super::marks::EDGE;
 use super::super::work::number;
 use super::{Ended, User};
 use crate::sometimes;

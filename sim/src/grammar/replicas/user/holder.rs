@@ -3,7 +3,7 @@
 use net_sdk::fold::Folded;
 use net_sdk::rt;
 
-use super::super::faults::HELD;
+use super::super::marks::HELD;
 use super::{Ended, LOOK, Sum, User};
 use crate::grammar::work::ms;
 use crate::sometimes;

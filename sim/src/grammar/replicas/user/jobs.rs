@@ -8,9 +8,9 @@ use net_proto::time::Duration;
 use net_sdk::channel::{ChannelError, Job};
 use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
-use super::super::absence::Stage;
-use super::super::faults::{AGAIN, BACK, DEAD, DONE};
+use super::super::errands::Stage;
 use super::super::jobs::{GROUPS, is_hopeless};
+use super::super::marks::{AGAIN, BACK, DEAD, DONE};
 use super::super::stacked::CHANNEL;
 use super::stack::event_of;
 use super::{Ended, LOOK, User, both, until};

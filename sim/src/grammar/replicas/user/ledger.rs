@@ -8,7 +8,7 @@ use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::log::{Entry, Gone, LogError, Start};
 use net_sdk::{Mesh, ReplicatedLog, rt};
 
-use super::super::ruins::{Found, LEDGER, States};
+use super::super::ledger::{Found, LEDGER, States};
 use super::super::work::{body, number};
 use super::User;
 use crate::grammar::work::ms;

@@ -5,7 +5,7 @@ use std::future::pending;
 use net_sdk::log::LogError;
 use net_sdk::{Mesh, ReplicatedLog, ReplicatedLogBuilder, rt};
 
-use super::super::faults::EARLY;
+use super::super::marks::EARLY;
 use super::{Ended, LOOK, User, both};
 use crate::sometimes;
 

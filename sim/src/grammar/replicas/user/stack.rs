@@ -11,9 +11,9 @@ use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::net::Hosting;
 use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
-use super::super::absence::Stage;
-use super::super::faults::{DISCARDED, HEARD, NO_TASK};
-use super::super::later::Stream;
+use super::super::errands::Stage;
+use super::super::errands::Stream;
+use super::super::marks::{DISCARDED, HEARD, NO_TASK};
 use super::super::stacked::{BUS, CHANNEL, KEPT};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};

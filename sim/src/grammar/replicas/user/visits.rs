@@ -6,8 +6,8 @@ use net_proto::rpc::Ran;
 use net_sdk::log::{Entry, Gone};
 use net_sdk::{EntityId, Mesh, RemoteLog, rt};
 
-use super::super::faults::{HAS_RUN, ORDERED, PAGED, VISITED};
 use super::super::lists::Heavy;
+use super::super::marks::{HAS_RUN, ORDERED, PAGED, VISITED};
 use super::super::truth::{Answer, Member, Phase};
 use super::super::work::{body, number};
 use super::{Ended, PATIENCE, Sum, User};
