@@ -106,6 +106,17 @@ pub fn take() -> Marks {
 }
 
 impl Marks {
+    /// Adds the counts of another thread.
+    pub fn add(&mut self, other: Self) {
+        for (name, (hits, looks)) in other.marks {
+            let own = self.marks.entry(name).or_default();
+            *own = (own.0 + hits, own.1 + looks);
+        }
+        other.faults.into_iter().for_each(|(key, count)| *self.faults.entry(key).or_default() += count);
+        let new = Vec::from_iter(other.required.into_iter().filter(|name| !self.required.contains(name)));
+        self.required.extend(new);
+    }
+
     /// Required marks that were never reached.
     pub fn missing(&self) -> Vec<&'static str> {
         let reached = |name: &&'static str| self.marks.get(*name).is_some_and(|(hits, _)| *hits > 0);
@@ -171,5 +182,9 @@ mod tests {
         let table = marks.table();
         assert!(table.contains("cut") && table.contains("required"), "{table}");
         assert_eq!(take(), Marks::default());
+        let mut both = marks.clone();
+        both.add(marks);
+        assert_eq!((both.marks["a"], both.faults[&(Kind::Cut, State::Busy)]), ((2, 4), 2));
+        assert_eq!(both.missing(), ["b", "c"]);
     }
 }

@@ -44,7 +44,7 @@ fn the_program_says_what_it_can_do() {
 
 #[test]
 fn a_swarm_does_not_pass_as_if_it_had_planted_a_bug() {
-    let args = ["swarm", "--runs", "0", "--bug", "LatestLocal"];
+    let args = ["swarm", "--runs", "1", "--bug", "LatestLocal"];
     let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
     assert_eq!(out.status.code(), Some(2));
 }
@@ -57,4 +57,25 @@ fn a_campaign_takes_only_the_scenarios_that_are_named() {
     };
     assert!(String::from_utf8_lossy(&run("ciphers").stdout).contains("\n3 seeds from 0, 0 failed"));
     assert!(String::from_utf8_lossy(&run("cyphers").stderr).contains("no scenario cyphers"));
+}
+
+#[test]
+fn a_search_that_would_try_nothing_does_not_pass() {
+    for args in [["campaign", "--runs", "0"], ["campaign", "--jobs", "0"], ["swarm", "--runs", "0"]] {
+        let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
+        assert_eq!(out.status.code(), Some(2), "{args:?}");
+    }
+}
+
+#[test]
+fn a_campaign_counts_the_same_on_any_number_of_threads() {
+    let [one, three] = ["1", "3"].map(|jobs| {
+        let args = ["campaign", "pair", "--runs", "6", "--seconds", "2", "--jobs", jobs];
+        let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
+        let text = String::from_utf8_lossy(&out.stdout).into_owned();
+        // The time follows.
+        text.rsplit_once(" in ").expect("it says how long it took").0.to_owned()
+    });
+    assert!(one.contains("reached") && one.contains("\n6 seeds from 0, 0 failed"), "{one}");
+    assert_eq!(one, three);
 }

@@ -17,7 +17,7 @@ use net_sim::shrink::shrink;
 use net_sim::{Failure, Plan, check, marks, scenario};
 
 pub const USAGE: &str = "       world bench [CASE..] [--seconds N] [--runs N] [--seed N] [--ciphers null|portable|ring] [--json]
-       world campaign [SCENARIO..] [--runs N] [--from SEED] [--seconds N] [--faults N] [--failures N]
+       world campaign [SCENARIO..] [--runs N] [--from SEED] [--seconds N] [--faults N] [--failures N] [--jobs N]
        world traces [--seeds N] [--from SEED]
        world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N]
        world replay FILE [TIMELINE]     (writes what happened to TIMELINE, as text)
@@ -73,6 +73,9 @@ fn options(args: &[String]) -> Result<Options, String> {
             "--faults" => o.faults = number()? as u32,
             _ => return Err(format!("unknown option {arg}")),
         }
+    }
+    if o.runs == 0 {
+        return Err("with --runs 0 nothing would be tried".into());
     }
     if scenario::named(&o.scenario).is_none() {
         let known: Vec<&str> = scenario::ALL.iter().map(|(name, _)| *name).collect();
@@ -158,6 +161,9 @@ fn smaller(args: &[String]) -> Result<ExitCode, String> {
     } else {
         load(args)?
     };
+    if plan.faults.is_empty() {
+        return Err(format!("{file} has no faults to leave out: `world replay {file}` tells what happens"));
+    }
     // Panics are expected while plans are tried, and said at the end.
     std::panic::set_hook(Box::new(|_| {}));
     // The wall clock only measures the simulator; nothing in the world sees it.
