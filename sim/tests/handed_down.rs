@@ -200,3 +200,48 @@ fn a_read_does_not_count_as_hung_on_a_disk_that_is_known_to_be_slow() {
     all.run_for(secs(60));
     assert_eq!(all.status(0).term, term);
 }
+
+#[test]
+fn a_member_that_has_got_its_damaged_record_elsewhere_is_not_starved_by_the_read_that_hangs_at_the_leader() {
+    let mut all = Machines::new(&[""; 3]);
+    let how = |log: ReplicatedLogBuilder| log.voters([id(0)]).keep(4 << 20);
+    all.open(0..3, how);
+    (0..3).for_each(|host| _ = all.log(host));
+    let position = put(&mut all, 0, "the first");
+    write(&mut all, 200, MS);
+    all.crash(1);
+    damage(&mut all, 1, b"the first");
+    all.start(1);
+    all.open([1], how);
+    let log = all.log(1);
+    all.run_for(secs(5));
+    // So it asks the leader first.
+    all.world.partition(&[1], &[2], true);
+    all.run_for(secs(3));
+    all.world.disk(0, LOG).delay_next(secs(36_000));
+    let reader = all.begin(1, async move { log.tail(Start::At(position)).next().await });
+    all.run_for(secs(1));
+    all.world.partition(&[1], &[2], false);
+    assert!(matches!(all.end(&reader), Ok(Entry::Record(_))));
+    all.run_for(secs(30));
+    assert_eq!(all.status(1).stall(), None);
+}
+
+#[test]
+fn a_voter_that_died_while_it_opened_a_name_does_not_make_members_fail() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters((0..3).map(id)).keep(KEEP));
+    elect(&mut all, 0);
+    write(&mut all, 100, MS);
+    let (mesh, log, disk) = (all.node(2), all.log(2), all.world.disk(2, SNAPSHOTS));
+    let _opening = all.begin(2, async move { mesh.channel("plant").on(&log).open().await });
+    let has_snapshot = |_: &_| disk.find_synced(|name, _| name.contains(".01-").then_some(())).is_some();
+    all.world.eventually(secs(5), "the name has its first snapshot", has_snapshot).unwrap();
+    all.run_for(MS);
+    all.crash(2);
+    all.run_for(secs(40));
+    write(&mut all, 100, MS);
+    all.open([3], |log| log.keep(KEEP));
+    all.log(3);
+    members(&mut all, 0, &[0, 1, 2, 3]);
+}

@@ -48,6 +48,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 const LONG: Duration = Duration::from_secs(10);
 /// So long new voters have to fetch the snapshots that they lack.
 const FETCH: Duration = Duration::from_secs(60);
+/// What the voters say of their records has arrived in this time.
+const NEWS: Duration = Duration::from_secs(3);
 /// So many of its peers a node asks whether they have opened a name, before it founds a log by number.
 const ASKED: usize = 32;
 
@@ -634,7 +636,8 @@ impl ReplicatedLog {
     /// If the future is dropped, the change may go on, but it undoes no later one.
     ///
     /// If one of them is then [without a snapshot](Status::without_snapshot) that it needs, this waits until it hears a majority that is not.
-    /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone.
+    /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone. It fails as well while
+    /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -646,7 +649,8 @@ impl ReplicatedLog {
         let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
         let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
         if is_aim(&status) && is_done(&status) {
-            return self.until_fetched(&status).await;
+            self.until_fetched(&status).await?;
+            return self.check_archives().await;
         }
         Err(LogError::Members(
             "they were changed again meanwhile, or the leader was: look at the status, and call again".into(),
@@ -670,6 +674,18 @@ impl ReplicatedLog {
         }
         let why = "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them, or forget folds that are over";
         Err(LogError::Members(why.into()))
+    }
+
+    /// Fails if the voters lack records that would go with a former one.
+    async fn check_archives(&self) -> Result<(), LogError> {
+        let has_none = self.group.until(|now| now.sole_archives.is_empty());
+        _ = rt::first(has_none, pause(&self.mesh, NEWS)).await;
+        match self.status().sole_archives.first() {
+            Some(node) if !net_proto::planted!(ArchiveUnmissed) => Err(LogError::Members(format!(
+                "these vote now, but none of them has all old records of {node}: give that a vote again, keep it as a `learner`, or export them before you remove it"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.

@@ -209,6 +209,7 @@ bugs! {
     PreferRestarts: "the wait for the preferred voter begins anew each time that somebody names it",
     MemoryTrusted: "a new state needs no snapshot of removed records which it has found in memory",
     CallersHold: "calls of other nodes keep a log open that its program has dropped",
+    ArchiveUnmissed: "voters are changed without a word though only a former one has the old records",
     UnmadeIgnored: "a new voter lacks no snapshot as long as nobody has made it",
     OneDiskTrusted: "a new state opens as soon as its own member has a snapshot of the records that all have removed",
     DamageEndsSearch: "a new archive does without all that an old one has behind a damaged record",

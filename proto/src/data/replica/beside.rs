@@ -226,6 +226,12 @@ impl Beside {
         true
     }
 
+    /// The read that is under way [for](Self::look_for) the record at this position.
+    pub fn reading_for(&self, position: u64) -> Option<Ticket> {
+        let is_it = |what: &What| matches!(what, What::Patch(_, at) if *at == position);
+        self.pending.iter().find(|(_, what)| is_it(what)).map(|(ticket, _)| *ticket)
+    }
+
     /// Where the first patch behind this position begins.
     pub fn next_patch(&self, at: u64) -> Option<u64> {
         self.patches.keys().copied().find(|first| *first > at)

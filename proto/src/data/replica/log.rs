@@ -6,6 +6,7 @@
 //!                                  links ──────┘ └──▶ followers
 //! ```
 
+mod archives;
 mod base;
 mod feed;
 mod jam;
@@ -180,6 +181,9 @@ struct Other {
     /// Whether it lacks a snapshot, and its gap; and what it was told of this copy.
     lacks: (bool, u64),
     told_lacks: (bool, u64),
+    /// Where its records begin, if it keeps everything; and what it was told of this copy.
+    oldest: Option<u64>,
+    told_oldest: Option<u64>,
     /// The folds that it has open.
     open: Vec<String>,
     /// The last answer to its records was an ACK.
@@ -359,6 +363,7 @@ impl Replicated {
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
             status.is_outnumbered = self.is_outnumbered(replica);
             status.without_snapshot = self.without_snapshot();
+            status.sole_archives = self.sole_archives(replica);
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
             status.dissenters = self.dissenters();
@@ -702,6 +707,7 @@ impl Replicated {
                 other.lacks = (lacks, gap);
                 self.trimming.snapshots.hear_gap(from, gap);
             }
+            Message::Archive(oldest) => other.oldest = Some(oldest),
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),

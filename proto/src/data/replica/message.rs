@@ -32,6 +32,7 @@ const HANGS: u8 = 23;
 const LINEAGE: u8 = 24;
 const STARVED: u8 = 25;
 const LACKS: u8 = 26;
+const ARCHIVE: u8 = 27;
 
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +65,8 @@ pub enum Message {
     /// Whether the sender needs a snapshot of another member for records that it does not have; and its gap: the
     /// last record that it or another member does without, and that it does not have. Whenever that changes.
     Lacks(bool, u64),
+    /// The sender keeps everything, and its readers find records from this position on. Whenever that changes.
+    Archive(u64),
     /// Who has written the sender's committed records: before its first frame, and whenever that changes.
     Lineage(Lineage),
     /// To the leader of this term: append this.
@@ -104,6 +107,7 @@ impl Wire for Message {
             HANGS => Self::Hangs(flag(r)?),
             STARVED => Self::Starved(flag(r)?),
             LACKS => Self::Lacks(flag(r)?, number(r, "gap")?),
+            ARCHIVE => Self::Archive(number(r, "position")?),
             LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
@@ -169,6 +173,7 @@ impl Wire for Message {
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
             Self::Lacks(lacks, gap) => w.put(&[LACKS, u8::from(*lacks)]).and_then(|()| w.u64(*gap)),
+            Self::Archive(oldest) => w.u8(ARCHIVE).and_then(|()| w.u64(*oldest)),
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
@@ -216,7 +221,7 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 9] {
+pub fn steering_samples() -> [(&'static str, Message); 10] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
@@ -228,6 +233,7 @@ pub fn steering_samples() -> [(&'static str, Message); 9] {
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
         ("STARVED", Message::Starved(true)),
         ("LACKS", Message::Lacks(true, 7)),
+        ("ARCHIVE", Message::Archive(3)),
     ]
 }
 

@@ -82,6 +82,9 @@ pub struct Status {
     /// The members that need a snapshot for records which they do not have, and have heard of a member that holds one, or all the records; or have not said
     /// yet what they hold. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
+    /// The members without a vote that keep everything, and have old records which no voter in reach has, though one of those is to keep
+    /// everything, too. These records are lost with them. Among this one and those that it can talk to, but for those that want no vote.
+    pub sole_archives: Vec<EntityId>,
 }
 
 /// Why a member gets no new records.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
+use std::panic::Location;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -19,6 +20,7 @@ use crate::grammar::replicas::promises;
 use crate::grammar::work::ms;
 use crate::keyed::{Domain, Rng};
 use crate::null::Null;
+use crate::plan::DiskFault;
 use crate::run::Failure;
 use crate::world::{World, WorldConfig, default_addr};
 
@@ -66,7 +68,7 @@ pub(super) struct Crew {
     /// All confirmed records, by their positions.
     pub records: BTreeMap<u64, Kind>,
     pub states: BTreeMap<u32, Box<dyn State>>,
-    pub diary: Vec<String>,
+    diary: Vec<String>,
     invite: Option<Invite>,
     has_root: bool,
     programs: BTreeMap<u32, Program>,
@@ -96,14 +98,33 @@ impl Crew {
         self.diary.push(format!("{:8.3} s {what}", self.world.now().as_secs_f64()));
     }
 
+    /// Its steps so far, and how each member stands.
+    pub fn report(&mut self) -> String {
+        let open = Vec::from_iter(self.programs.iter().filter(|(_, it)| it.log.is_some()).map(|it| *it.0));
+        let mut lines = self.diary.clone();
+        for node in open {
+            let Ok(status) = self.status(node) else { break };
+            let number = |id| (0..self.world.len() as u32).find(|it| self.id(*it) == id);
+            let (leader, voters) = (status.leader.and_then(number), status.voters().filter_map(number));
+            let (voters, stall) = (Vec::from_iter(voters), status.stall());
+            let Status { term, committed, damaged, folds, .. } = status;
+            lines.push(format!(
+                "{node}: leader {leader:?} in term {term}, voters {voters:?}, committed {committed}, stall {stall:?}, damaged {damaged:?}, folds {folds:?}"
+            ));
+        }
+        lines.join("\n")
+    }
+
     fn failure(&self, what: String) -> Failure {
         Failure { at: self.world.now(), node: None, what }
     }
 
     // --- rules
 
+    #[track_caller]
     pub fn holds(&self, rule: &str, is_so: bool) -> Outcome {
-        is_so.then_some(()).ok_or_else(|| self.failure(format!("{rule}: it is not so")))
+        let place = Location::caller();
+        is_so.then_some(()).ok_or_else(|| self.failure(format!("{rule}: that is not so, at {place}")))
     }
 
     pub fn equal<T: PartialEq + Debug>(&self, rule: &str, found: T, due: T) -> Outcome {
@@ -156,8 +177,15 @@ impl Crew {
 
     /// None of these calls ends in this time.
     pub fn wait<T>(&mut self, rule: &str, time: Duration, calls: &[Receiver<T>]) -> Outcome {
-        self.world.run_for(time)?;
-        self.holds(rule, calls.iter().all(|call| matches!(call.try_recv(), Err(TryRecvError::Empty))))
+        let end = self.world.now() + time;
+        while self.world.now() < end {
+            self.world.run_for(ms(100).min(end - self.world.now()))?;
+            let has_ended = |call: &Receiver<T>| !matches!(call.try_recv(), Err(TryRecvError::Empty));
+            if let Some(index) = calls.iter().position(has_ended) {
+                return Err(self.failure(format!("{rule}: call {} of {} has ended", index + 1, calls.len())));
+            }
+        }
+        Ok(())
     }
 
     /// A call that has to end,
@@ -249,6 +277,18 @@ impl Crew {
 
     pub fn kills(&mut self, node: u32) {
         self.notes(format!("{node} loses its power"));
+        self.crashes(node);
+    }
+
+    /// Its machine goes on, so its next program finds writes that are not synced.
+    fn kills_program(&mut self, node: u32) {
+        self.notes(format!("the program of {node} is killed"));
+        self.world.worsen_disk(node, usize::MAX, &DiskFault::Powered);
+        self.crashes(node);
+        self.world.mend_disk(node, usize::MAX);
+    }
+
+    fn crashes(&mut self, node: u32) {
         self.world.crash_host(node);
         self.states.remove(&node);
         self.programs.remove(&node);
@@ -262,12 +302,16 @@ impl Crew {
         self.on(node, "closed: a log is", async move { log.close().await })
     }
 
-    /// Either of the two, if it runs.
+    /// It closes them, is killed, or loses its power.
     pub fn stops(&mut self, node: u32) -> Outcome {
         if !self.programs.contains_key(&node) || self.rng.chance(500_000) {
             return self.closes(node);
         }
-        self.kills(node);
+        if self.rng.chance(500_000) {
+            self.kills_program(node);
+        } else {
+            self.kills(node);
+        }
         Ok(())
     }
 

@@ -256,3 +256,34 @@ pub(super) fn amid_archive(crew: &mut Crew) -> Outcome {
     let is_there = crew.finds(SPARE, marked)?;
     crew.equal("lost: a reader is told of a record that nobody has", is_there, !is_last)
 }
+
+/// The voters are changed, and the new archive has not got what the old one has: that was away, or has it from before a gap.
+pub(super) fn sole_archive(crew: &mut Crew) -> Outcome {
+    crew.open_as(&VOTERS, &|log| log.keep(KEEP))?;
+    crew.closes(3)?;
+    crew.open(&[3])?;
+    crew.elects(1)?;
+    let old = crew.appends(3, Kind::Plain, 0)?;
+    let has_gap = crew.case([false, true]);
+    if !has_gap {
+        crew.trim(&[1, 2])?;
+        crew.latest(3)?;
+    }
+    crew.closes(3)?;
+    crew.trim(&[1, 2])?;
+    if has_gap {
+        crew.open(&[3])?;
+    }
+    crew.open(&[SPARE])?;
+    if !has_gap {
+        crew.open(&[3])?;
+    }
+    let found = [crew.finds(3, old)?, crew.finds(SPARE, old)?];
+    crew.equal("kept: only the old archive has the first record", found, [true, false])?;
+    let (log, ids, name) = (crew.log(1), [1, 2, SPARE].map(|it| crew.id(it)), crew.id(3).to_string());
+    let rule = "archived: `members` names the former voter that has most";
+    crew.fails(1, rule, async move { log.members(ids).await }, |why| why.to_string().contains(&name))?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.learner())?;
+    crew.names(&[1, 2, SPARE])
+}

@@ -1,7 +1,7 @@
 //! Drills, which are most seeds of the scenario `rush`: each goes straight to one case that `docs/REPLICATION.md` describes, and that random
 //! faults hardly ever bring about. Nothing else happens meanwhile, so a drill is cheap, and knows how each call has to end.
 //!
-//! The seed draws the ids, the times of links and disks, who leads, and whether a member that stops closes its log or loses its power.
+//! The seed draws the ids, the times of links and disks, who leads, and whether a member that stops closes its log, is killed or loses its power.
 
 mod appends;
 mod copies;
@@ -126,6 +126,7 @@ const ALL: &[(&str, Drill)] = &[
     ("the lead moves while the majority needs a slow disk", leaders::uneven),
     ("a database goes on from a snapshot after each kind of change", database::restored),
     ("an event is on its way while its member misses records", events::doubted),
+    ("only a former voter has the old records", damage::sole_archive),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -149,10 +150,8 @@ pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
     let (name, drill) = ALL[(turn / 2) as usize];
     let mut crew = Crew::new(seed, turn % 2);
     if let Err(failure) = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end()) {
-        return Err(Failure {
-            what: format!("{} (in the drill: {name})\n{}", failure.what, crew.diary.join("\n")),
-            ..failure
-        });
+        let what = format!("{} (in the drill: {name})\n{}", failure.what, crew.report());
+        return Err(Failure { what, ..failure });
     }
     sometimes!(name);
     Ok(crew.world)

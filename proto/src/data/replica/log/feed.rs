@@ -124,7 +124,9 @@ impl Replicated {
     pub(super) fn watch_reads(&mut self, now: Instant) -> bool {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         for Other { link, feed, .. } in self.others.values_mut() {
-            let ticket = self.disk.files.reading_for(|reader| [OWN | *link, PULLS | *link].contains(&reader));
+            let is_its = |reader| [OWN | *link, PULLS | *link].contains(&reader);
+            let of_patch = || self.beside.reading_for(self.mending.patched_for(is_its)?);
+            let ticket = self.disk.files.reading_for(is_its).or_else(of_patch);
             if feed.read.map(|(ticket, _)| ticket) != ticket {
                 feed.read = ticket.map(|ticket| (ticket, now + STUCK.max(replica.write_limit())));
             }

@@ -54,6 +54,12 @@ impl Mending {
         self.damaged.values_mut().for_each(|damage| damage.search.ask_again(node));
     }
 
+    /// The position of the damaged record for which such a reader waits while a patch is read.
+    pub fn patched_for(&self, is: impl Fn(u64) -> bool) -> Option<u64> {
+        let waits = |damage: &Damage| damage.is_reading && damage.pages.iter().any(|page| is(page.reader));
+        self.damaged.iter().find(|(_, damage)| waits(damage)).map(|(first, _)| *first)
+    }
+
     /// Nothing is fetched for this reader any more.
     pub fn give_up(&mut self, reader: u64) {
         self.damaged.retain(|_, damage| {
@@ -454,7 +460,8 @@ impl Replicated {
 mod tests {
     use super::*;
     use crate::log::Sizes;
-    use crate::replica::Voters;
+    use crate::replica::plane::Link;
+    use crate::replica::{Replica, Voters};
     use crate::storage::{StoreOp, Stored};
 
     fn copy() -> Replicated {
@@ -531,6 +538,20 @@ mod tests {
             copy.give_up(reader);
             assert_eq!(copy.damaged().len(), left);
         }
+    }
+
+    #[test]
+    fn the_read_of_a_patch_for_another_member_may_hang_as_that_of_a_file() {
+        let mut copy = copy();
+        let replica = Replica::open(7, copy.me, Kept::new(5), 0, 0).expect("a whole log");
+        copy.phase = Phase::Keeping(replica.into(), Stand::Keeps(7));
+        let node = EntityId([2; 32]);
+        copy.handle_link(Instant::ZERO, node, Link::Up(1));
+        copy.beside.patch(3..5, Vec::new());
+        let parts = Ok([Part::Lost { positions: 3..5, why: Gone::Damaged }].into());
+        copy.paged(Page { reader: OWN | 1, parts, next: Cursor::new(5) });
+        assert!(copy.watch_reads(Instant::ZERO));
+        assert!(copy.others[&node].feed.is_stuck(Instant::ZERO + 3 * REST));
     }
 
     #[test]
