@@ -67,7 +67,7 @@ fn planted_bugs_are_found() {
     let run = || neighbours().and_then(|()| ways()).and_then(|()| disconnects());
     assert_eq!(run(), Ok(()));
     // What comes behind them is wrong with other machines.
-    let here = |bug: &Bug| bug.of_mesh() && *bug as u8 <= Bug::OneSided as u8;
+    let here = |bug: &Bug| bug.of_mesh() && *bug as u16 <= Bug::OneSided as u16;
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| here(bug)) {
         choose(*bug);
         let found = run();

@@ -151,7 +151,7 @@ impl ReplicatedLogBuilder {
         self
     }
 
-    /// An election, or a hand-over, gets four times as long as a round trip and a write to the disk were measured to take, and more after each
+    /// An election, or a successor that catches up, gets four times as long as a round trip and a write to the disk were measured to take, and more after each
     /// attempt in vain. These are the limits of that: 450 ms and 16 s unless set, and never less than 10 ms. A leader waits for a slow disk
     /// up to `most`, too, or for a second if that is more. If two round trips and two writes take longer than `most`, or three elections were in vain, those get up to 16 s all the same.
     pub fn timeouts(mut self, least: Duration, most: Duration) -> Self {

@@ -4,13 +4,13 @@
 //! This is the one piece of global state in the crate: what is chosen must reach every machine, and no
 //! machine may have a setting for being wrong.
 
-use core::sync::atomic::{AtomicU8, Ordering};
+use core::sync::atomic::{AtomicU16, Ordering};
 
 macro_rules! bugs {
     ($($name:ident: $text:literal,)+) => {
         /// A bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[repr(u8)]
+        #[repr(u16)]
         pub enum Bug {
             /// The code as it is.
             None,
@@ -209,6 +209,8 @@ bugs! {
     PreferRestarts: "the wait for the preferred voter begins anew each time that somebody names it",
     MemoryTrusted: "a new state needs no snapshot of removed records which it has found in memory",
     CallersHold: "calls of other nodes keep a log open that its program has dropped",
+    SuccessorOvertaken: "a leader takes records again while its successor writes its vote",
+    GoneAtOnce: "a voter that has had the wrong folder loses its vote though the others cannot write",
     ArchiveUnmissed: "voters are changed without a word though only a former one has the old records",
     UnmadeIgnored: "a new voter lacks no snapshot as long as nobody has made it",
     OneDiskTrusted: "a new state opens as soon as its own member has a snapshot of the records that all have removed",
@@ -297,18 +299,18 @@ bugs! {
 impl Bug {
     /// Whether it is one of the event bus.
     pub const fn of_bus(self) -> bool {
-        self as u8 >= Self::DedupGapSeen as u8 && !self.of_calls() && !self.of_mesh()
+        self as u16 >= Self::DedupGapSeen as u16 && !self.of_calls() && !self.of_mesh()
     }
 
     /// Whether it is one of calls.
     pub const fn of_calls(self) -> bool {
-        self as u8 >= Self::LifeIgnored as u8 && !self.of_mesh()
+        self as u16 >= Self::LifeIgnored as u16 && !self.of_mesh()
     }
 
     /// Whether it is one of the mesh, of logs, their replicas or the exchange. Tests of their machines find them, but for those of the
     /// plane and of channels.
     pub const fn of_mesh(self) -> bool {
-        self as u8 >= Self::RingSkipped as u8
+        self as u16 >= Self::RingSkipped as u16
     }
 
     /// Whether it is one of subnets that a few nodes and one gateway can show. The others take a second gateway, a thousand nodes, or a
@@ -319,82 +321,82 @@ impl Bug {
 
     /// Whether it is one of groups of readers.
     pub const fn of_jobs(self) -> bool {
-        self as u8 >= Self::LentTwice as u8 && self as u8 <= Self::TakeUnchecked as u8
+        self as u16 >= Self::LentTwice as u16 && self as u16 <= Self::TakeUnchecked as u16
     }
 
     /// Whether it is one of the log.
     pub const fn of_log(self) -> bool {
-        self as u8 >= Self::LogUnsynced as u8 && (self as u8) < Self::FoldEarly as u8
+        self as u16 >= Self::LogUnsynced as u16 && (self as u16) < Self::FoldEarly as u16
     }
 
     /// Whether it is one of folds.
     pub const fn of_fold(self) -> bool {
-        self as u8 >= Self::FoldEarly as u8 && (self as u8) < Self::ChunkUnchecked as u8
+        self as u16 >= Self::FoldEarly as u16 && (self as u16) < Self::ChunkUnchecked as u16
     }
 
     /// Whether it is one of the exchange.
     pub const fn of_exchange(self) -> bool {
-        self as u8 >= Self::ChunkUnchecked as u8 && (self as u8) < Self::GrantUnsynced as u8
+        self as u16 >= Self::ChunkUnchecked as u16 && (self as u16) < Self::GrantUnsynced as u16
     }
 
     /// Whether it is one of replicated logs.
     pub const fn of_replica(self) -> bool {
-        self as u8 >= Self::GrantUnsynced as u8 && (self as u8) < Self::SubmittedTwice as u8
+        self as u16 >= Self::GrantUnsynced as u16 && (self as u16) < Self::SubmittedTwice as u16
     }
 
     /// Whether it is one of how records get to the leader of a replicated log.
     pub const fn of_writers(self) -> bool {
-        self as u8 >= Self::SubmittedTwice as u8 && (self as u8) < Self::TrimmedAlone as u8
+        self as u16 >= Self::SubmittedTwice as u16 && (self as u16) < Self::TrimmedAlone as u16
     }
 
     /// Whether it is one of what the copies of a replicated log keep on their disks.
     pub const fn of_upkeep(self) -> bool {
-        self as u8 >= Self::TrimmedAlone as u8 && (self as u8) < Self::WrittenEarly as u8
+        self as u16 >= Self::TrimmedAlone as u16 && (self as u16) < Self::WrittenEarly as u16
     }
 
     /// Whether it is one of what stands between a replica and its files, lanes and callers.
     pub const fn of_copies(self) -> bool {
-        self as u8 >= Self::WrittenEarly as u8 && (self as u8) < Self::DeadLinksNamed as u8
+        self as u16 >= Self::WrittenEarly as u16 && (self as u16) < Self::DeadLinksNamed as u16
     }
 
     /// Whether it is one of those that only a drill of the simulator shows.
     pub const fn of_drills(self) -> bool {
-        self as u8 >= Self::OldestUntold as u8 && (self as u8) < Self::PauseUnnoted as u8
+        self as u16 >= Self::OldestUntold as u16 && (self as u16) < Self::PauseUnnoted as u16
     }
 
     /// Whether it is one of those that only an operator's work on a log shows.
     pub const fn of_procedures(self) -> bool {
-        self.of_copies() && self as u8 >= Self::PauseUnnoted as u8
+        self.of_copies() && self as u16 >= Self::PauseUnnoted as u16
     }
 
     /// Whether it is one of the mesh that only whole nodes show.
     pub const fn of_plane(self) -> bool {
-        self as u8 >= Self::DeadLinksNamed as u8 && (self as u8) < Self::LeafOnly as u8
+        self as u16 >= Self::DeadLinksNamed as u16 && (self as u16) < Self::LeafOnly as u16
     }
 
     /// Whether it is one of channels, and of who may read them.
     pub const fn of_channels(self) -> bool {
-        self as u8 >= Self::LeafOnly as u8 && !self.of_daemons()
+        self as u16 >= Self::LeafOnly as u16 && !self.of_daemons()
     }
 
     /// Whether it is one of daemons.
     pub const fn of_daemons(self) -> bool {
-        self as u8 >= Self::EmitsEarly as u8
+        self as u16 >= Self::EmitsEarly as u16
     }
 
     /// Whether it is one of their cell.
     pub const fn of_cells(self) -> bool {
-        self.of_daemons() && (self as u8) < Self::PairPromotes as u8
+        self.of_daemons() && (self as u16) < Self::PairPromotes as u16
     }
 
     /// Whether it is one of how a standby takes over. `PairPromotes` is one of who may.
     pub const fn of_promotion(self) -> bool {
-        self as u8 >= Self::TermReused as u8 && self as u8 <= Self::StartGoesOn as u8
+        self as u16 >= Self::TermReused as u16 && self as u16 <= Self::StartGoesOn as u16
     }
 
     /// Whether it is one of daemons with a standby.
     pub const fn of_standby(self) -> bool {
-        self as u8 >= Self::PairPromotes as u8 && self as u8 <= Self::CallCountsTwice as u8
+        self as u16 >= Self::PairPromotes as u16 && self as u16 <= Self::CallCountsTwice as u16
     }
 
     /// Whether it is one of the rights that a host lends to a daemon.
@@ -404,23 +406,23 @@ impl Bug {
 
     /// Whether it is one of how daemons move.
     pub const fn of_moves(self) -> bool {
-        self as u8 >= Self::OldRoot as u8 && self as u8 <= Self::MemoryIgnored as u8
+        self as u16 >= Self::OldRoot as u16 && self as u16 <= Self::MemoryIgnored as u16
     }
 
     /// Whether it is one of those, and of where they move to.
     pub const fn of_placement(self) -> bool {
-        self as u8 >= Self::UnknownIsFree as u8 && self as u8 <= Self::SiblingBeside as u8
+        self as u16 >= Self::UnknownIsFree as u16 && self as u16 <= Self::SiblingBeside as u16
     }
 }
 
-static CHOSEN: AtomicU8 = AtomicU8::new(0);
+static CHOSEN: AtomicU16 = AtomicU16::new(0);
 
 /// From now on, in this process.
 pub fn choose(bug: Bug) {
-    CHOSEN.store(bug as u8, Ordering::Relaxed);
+    CHOSEN.store(bug as u16, Ordering::Relaxed);
 }
 
 /// Whether this bug is to happen.
 pub fn is(bug: Bug) -> bool {
-    CHOSEN.load(Ordering::Relaxed) == bug as u8
+    CHOSEN.load(Ordering::Relaxed) == bug as u16
 }

@@ -13,6 +13,8 @@ use crate::time::{Duration, Instant};
 const MAX_FOLLOWERS: usize = 4 * MAX_MEMBERS;
 /// After so many [rounds](Rounds) that were no shorter than the one before, a node is as close as it gets. One may be for a restart.
 const SETBACKS: u8 = 3;
+/// So long a successor has at least to write its vote, which ends this term whenever it is done. Its disk may be slower than the leader's.
+const STANDING: Duration = Duration::from_secs(3);
 
 /// What only a leader knows. It ends with the lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -21,9 +23,15 @@ pub(super) struct Lead {
     pub begins: u64,
     pub progress: BTreeMap<EntityId, Progress>,
     pub moving: Option<Moving>,
+    /// The voter whose copy was gone when it last [tried](Replica::untried) the others.
+    tried: Option<u64>,
 }
 
 impl Lead {
+    pub fn new(begins: u64) -> Self {
+        Self { begins, ..Self::default() }
+    }
+
     /// Up to where a node has the leader's records on disk, if it has answered.
     pub fn matched(&self, node: &EntityId) -> Option<u64> {
         self.progress.get(node).filter(|progress| progress.replica != 0).map(|progress| progress.matched)
@@ -199,7 +207,8 @@ impl Replica {
         out: &mut Vec<Out>,
     ) -> Result<(), Refused> {
         self.can_lead()?;
-        if to == self.me || !self.hears(&to) || !self.members().voters().any(|voter| voter.node == to) {
+        let votes = self.members().voters().any(|voter| voter.node == to && !self.is_gone(voter));
+        if to == self.me || !self.hears(&to) || !votes {
             return Err(Refused::NotAble);
         }
         self.lead.moving = Some(Moving { to, until: now + self.pace.hand_over(tries), is_told: false });
@@ -223,9 +232,15 @@ impl Replica {
             return self.stop(out);
         }
         self.count_rounds(now);
+        self.lead.tried = self.lead.tried.filter(|copy| {
+            self.members().voters().any(|voter| voter.replica == *copy && self.is_gone(voter))
+        });
         if self.may_change()
-            && let Some(members) = self.next_members()
+            && let Some(mut members) = self.next_members()
         {
+            if let Some(copy) = self.untried() {
+                (members, self.lead.tried) = (self.members().clone(), Some(copy));
+            }
             self.change(now, members, out);
             self.count(out);
         }
@@ -246,13 +261,22 @@ impl Replica {
         for node in self.lead.progress.keys().copied().collect::<Vec<_>>() {
             self.feed(node, out);
         }
-        self.let_go(out);
+        self.let_go(now, out);
     }
 
-    /// Whether the node of this member has another copy now: then that one is gone for ever.
+    /// Whether the node of this member has another copy now. That one comes back only if the node has had the wrong folder.
     fn is_gone(&self, member: &Member) -> bool {
         let now = self.lead.progress.get(&member.node);
         member.node != self.me && now.is_some_and(|now| ![0, member.replica].contains(&now.replica))
+    }
+
+    /// The copy that is to go next, if the others have yet to show that they can do without it: by committing the same list once more. Of an odd
+    /// number of voters the next list needs as many, and until that is committed the old copy could not help them if it came back.
+    fn untried(&self) -> Option<u64> {
+        let members = self.members();
+        let gone = members.list.iter().find(|member| self.is_gone(member))?;
+        let is_needed = gone.votes && members.voters().count() % 2 == 1 && !planted!(GoneAtOnce);
+        Some(gone.replica).filter(|copy| is_needed && self.lead.tried != Some(*copy))
     }
 
     /// Whether those that it hears are a majority only with copies that are gone, and it cannot take these out before it has committed
@@ -501,12 +525,15 @@ impl Replica {
     // --- the lead
 
     /// Tells the node that is to lead that it can.
-    fn let_go(&mut self, out: &mut Vec<Out>) {
+    fn let_go(&mut self, now: Instant, out: &mut Vec<Out>) {
         let last = self.last().position;
         let Some(moving) = self.lead.moving.as_mut().filter(|moving| !moving.is_told) else { return };
         let has_all = self.lead.progress.get(&moving.to).is_some_and(|progress| progress.matched == last);
         if has_all {
             moving.is_told = true;
+            if !planted!(SuccessorOvertaken) {
+                moving.until = moving.until.max(now + self.pace.patience().max(STANDING));
+            }
             let to = moving.to;
             self.say(to, Say::Lead, out);
         }

@@ -25,7 +25,8 @@ pub enum WhenFull {
     Wait,
     /// It removes its oldest records, a file at a time, until there is room; none that a fold needs.
     Trim,
-    /// After 5 s it asks the leader to give its vote to a member that has none, and has room.
+    /// After 5 s it asks the leader to give its vote to a member that has none, and has room. That takes three voters or more: the others
+    /// have to commit it.
     StepAside,
 }
 

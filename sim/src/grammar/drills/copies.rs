@@ -225,3 +225,24 @@ pub(super) fn both_ahead(crew: &mut Crew) -> Outcome {
     crew.agree(&[1, SPARE], &[])?;
     crew.install(&[SPARE], APART)
 }
+
+/// It starts once without its files, as when a volume is not mounted. The log rests, so nobody knows that the disk of another voter hangs.
+pub(super) fn wrong_folder(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(3)?;
+    crew.copies(RECORDS, 3, DESK);
+    crew.wipes(3);
+    crew.folder(2, RECORDS).stall();
+    let _opening = crew.begin_to_open(&[3], &|log| log)?;
+    let time = WATCH * crew.case([1, 3]);
+    crew.world.run_for(time)?;
+    crew.kills(3);
+    crew.copies(RECORDS, DESK, 3);
+    crew.open(&[3])?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.folder(2, RECORDS).go_on();
+    VOTERS.into_iter().try_for_each(|node| crew.latest(node).and_then(|_| crew.has_all(node)))
+}

@@ -98,3 +98,20 @@ pub(super) fn uneven(crew: &mut Crew) -> Outcome {
     let terms = crew.status(1)?.term - before;
     crew.holds(&format!("asked: two hand-overs take few elections, and have taken {terms}"), terms <= 12)
 }
+
+/// The time of a hand-over is enough for one commit of the preferred voter, and not for a second one with its vote.
+pub(super) fn slow_successor(crew: &mut Crew) -> Outcome {
+    let (least, disk) = crew.case([(450, 150), (150, 50)]);
+    crew.open_as(&VOTERS, &|log| log.timeouts(ms(least), ms(16_000)))?;
+    crew.elects(1)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(disk)));
+    let (log, id, before) = (crew.log(1), crew.id(2), crew.status(1)?.term);
+    crew.does(1, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+    let end = crew.world.now() + 6 * WATCH;
+    while crew.world.now() < end && crew.status(1)?.leader != Some(id) {
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.world.run_for(ms(disk))?;
+    }
+    let after = crew.status(1)?;
+    crew.equal("asked: one election gives it the lead", (after.leader, after.term), (Some(id), before + 1))
+}

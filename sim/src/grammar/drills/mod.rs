@@ -127,6 +127,8 @@ const ALL: &[(&str, Drill)] = &[
     ("a database goes on from a snapshot after each kind of change", database::restored),
     ("an event is on its way while its member misses records", events::doubted),
     ("only a former voter has the old records", damage::sole_archive),
+    ("a successor has a slower disk than the leader", leaders::slow_successor),
+    ("a voter starts once with the wrong folder", copies::wrong_folder),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
