@@ -161,6 +161,20 @@ impl Crew {
         receiver
     }
 
+    /// The same, and it has run until it waits. Else a busy machine may let what comes next overtake it.
+    pub fn has_begun<T: Send + 'static>(
+        &mut self,
+        node: u32,
+        call: impl Future<Output = T> + Send + 'static,
+    ) -> Outcome<Receiver<T>> {
+        let (sender, runs) = channel();
+        let call = self.begins(node, async move {
+            _ = sender.send(());
+            call.await
+        });
+        self.ends("error: a machine runs", &runs).map(|()| call)
+    }
+
     pub fn ends<T>(&mut self, rule: &str, call: &Receiver<T>) -> Outcome<T> {
         let mut found = None;
         let has_ended: &mut dyn FnMut(&World) -> bool = &mut |_| {

@@ -63,7 +63,7 @@ pub(super) fn closed(crew: &mut Crew) -> Outcome {
     for step in 0..SHOWN.len() {
         let db = opens(crew, 2)?;
         let writer = db.clone();
-        let call = crew.begins(2, async move { (change(&writer, step, &mut id).await, id) });
+        let call = crew.has_begun(2, async move { (change(&writer, step, &mut id).await, id) })?;
         let pause = ms(crew.rng.range(1, 40));
         crew.world.run_for(pause)?;
         crew.on(2, "closed: a database is", async move { db.close().await })?;

@@ -62,18 +62,25 @@ pub(super) fn watched(crew: &mut Crew) -> Outcome {
     crew.equal("rest: a watch has counted all records", answers.try_iter().last(), Some(crew.records.len()))
 }
 
-/// A write that is under way ends behind all that the next leader has. It makes none of those records durable.
+/// A write ends behind all that the next leader has. It makes none of those records durable, whether it is still under way or over.
 pub(super) fn replaced(crew: &mut Crew) -> Outcome {
     let keep = crew.case([ALL, KEEP]);
     crew.found(keep)?;
+    [false, true].into_iter().try_for_each(|is_written| replaces(crew, is_written))
+}
+
+fn replaces(crew: &mut Crew, is_written: bool) -> Outcome {
     crew.elects(1)?;
     crew.appends(1, Kind::Plain, 0)?;
     let (log, disk, term) = (crew.log(1), crew.folder(1, RECORDS), crew.status(1)?.term);
     crew.cuts(1, true);
-    disk.stall();
+    if !is_written {
+        disk.stall();
+    }
     let records = vec![Kind::Plain.record(0); crew.rng.range(50, 200) as usize];
     let receipt = crew.begins(1, async move { log.append_all(&records)?.await });
     crew.world.run_for(WATCH / 2)?;
+    disk.stall();
     let last = crew.appends(2, Kind::Plain, 0)?;
     crew.cuts(1, false);
     crew.shows(1, "healed: an old leader hears the next one", PATIENCE, &|it| {

@@ -584,18 +584,19 @@ impl Truth {
         book.copies = folders;
     }
 
-    /// Whether a record that a node shows for the first time would outlast a loss of power: there, and on a majority.
+    /// Whether a record that a node shows for the first time would outlast a loss of power: there, and on a majority. Damage excuses
+    /// no other disk than the one that has it, but no majority can be counted then.
     pub fn is_durable(&self, work: &Work, node: u32, position: u64, record: u64) -> Verdict {
         let Book { members, folders, records, nominees, .. } = &*self.book();
         let is_new = members[node as usize].reached < Some(position);
-        if folders.is_empty() || !is_new || members.iter().any(|it| it.is_damaged) {
+        if folders.is_empty() || !is_new || members[node as usize].is_damaged {
             return Ok(());
         }
         let has = |disks: &[Disk; 2]| disks.iter().any(|disk| synced(disk, position) == Some(record));
         if !has(&folders[node as usize]) {
             return Err(format!("durable: record {record} is read at {position}, and not on this disk"));
         }
-        if records.contains_key(&position) {
+        if records.contains_key(&position) || members.iter().any(|it| it.is_damaged) {
             return Ok(());
         }
         let is_as_founded = nominees.is_empty() && members.iter().all(|it| it.disk == 0);
