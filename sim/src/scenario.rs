@@ -344,7 +344,7 @@ pub fn features(name: &str, nodes: u32, seed: u64) -> Vec<String> {
     match name {
         "replicas" => grammar::replicas::features(seed, nodes),
         "runbook" => grammar::runbook::features(seed),
-        "rush" => vec![grammar::runbook::rush::feature(seed).into()],
+        "rush" => vec![grammar::runbook::rush::feature(seed)],
         _ => Vec::new(),
     }
 }

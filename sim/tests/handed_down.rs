@@ -1,12 +1,14 @@
 //! What only some disks still have gets to the others, or somebody hears that it has not.
 
+use std::time::Duration;
+
 use net_sdk::fold::Fold;
 use net_sdk::log::{Entry, Gone, Start};
 use net_sdk::{ReplicatedLogBuilder, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::tally::{KEEP, Tally};
+use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 use crate::holes::{damage, elect, members, put, restart_damaged};
 use crate::mended::{LOG, SNAPSHOTS, names, read};
@@ -244,4 +246,72 @@ fn a_voter_that_died_while_it_opened_a_name_does_not_make_members_fail() {
     all.open([3], |log| log.keep(KEEP));
     all.log(3);
     members(&mut all, 0, &[0, 1, 2, 3]);
+}
+
+/// Voters 0 and 3 trim, and 0 leads. Voter 1 keeps all of so many records.
+fn one_archive(records: u32, delay: fn(u32, u32) -> Duration) -> Machines {
+    let (mut all, voters) = (Machines::apart(&[""; 5], delay), [0, 1, 3].map(id));
+    all.open([0, 3], |log| log.voters(voters).keep(KEEP));
+    all.open([1], |log| log.voters(voters));
+    elect(&mut all, 0);
+    write(&mut all, records, MS);
+    all.run_for(secs(2));
+    all
+}
+
+/// Whether `members` at this machine says that the old archive has more than the new one.
+fn misses_archive(all: &mut Machines, host: u32) -> bool {
+    let log = all.log(host);
+    let result = all.on(host, async move { log.members([0, 2, 3].map(id)).await });
+    result.is_err_and(|why| why.to_string().contains(&id(1).to_string()))
+}
+
+#[test]
+fn members_fails_if_the_new_archive_has_the_first_records_and_the_last_but_not_all_between() {
+    let mut all = one_archive(600, |_, _| MS);
+    let disk = all.world.disk(2, LOG);
+    disk.worsen(0, &DiskFault::Slow(100 * MS));
+    all.open([2], ReplicatedLogBuilder::existing);
+    let has_record = |_: &str, bytes: &[u8]| bytes.windows(64).any(|it| it == &RECORD[..64]).then_some(());
+    all.world.eventually(secs(30), "it has some", |_| disk.find_synced(has_record).is_some()).unwrap();
+    all.crash(1);
+    disk.mend(0);
+    all.run_for(secs(80));
+    // So both have the same last gap.
+    write(&mut all, 100, MS);
+    all.start(1);
+    all.open([1], ReplicatedLogBuilder::existing);
+    all.log(1);
+    assert!(misses_archive(&mut all, 0));
+}
+
+#[test]
+fn members_hears_of_the_old_archive_also_at_a_member_that_has_just_started() {
+    let mut all = one_archive(100, |a, b| if a == 1 || b == 1 { 40 * MS } else { MS });
+    all.crash(1);
+    all.open([2], ReplicatedLogBuilder::existing);
+    all.log(2);
+    all.start(1);
+    all.open([1], ReplicatedLogBuilder::existing);
+    all.log(1);
+    assert!(misses_archive(&mut all, 3));
+    restart(&mut all, 3, KEEP);
+    assert!(misses_archive(&mut all, 3));
+}
+
+#[test]
+fn a_member_that_has_no_records_yet_is_no_archive() {
+    let mut all = Machines::new(&[""; 5]);
+    all.open(0..3, |log| log.voters((0..3).map(id)).keep(KEEP));
+    elect(&mut all, 0);
+    let log = all.log(0);
+    let _state = all.on(0, async move { log.fold::<Tally<false>>().await.unwrap() });
+    write(&mut all, 100, MS);
+    all.run_for(secs(2));
+    all.open([3], ReplicatedLogBuilder::existing);
+    members(&mut all, 0, &[0, 1, 3]);
+    all.world.disk(4, SNAPSHOTS).worsen(0, &DiskFault::Slow(secs(3)));
+    all.open([4], ReplicatedLogBuilder::existing);
+    all.run_for(secs(7));
+    members(&mut all, 0, &[0, 2, 3]);
 }

@@ -637,7 +637,8 @@ impl ReplicatedLog {
     ///
     /// If one of them is then [without a snapshot](Status::without_snapshot) that it needs, this waits until it hears a majority that is not.
     /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone. It fails as well while
-    /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep.
+    /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep. In a log that has trimmed, it
+    /// waits up to 3 s to hear that from members that are away.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -678,11 +679,14 @@ impl ReplicatedLog {
 
     /// Fails if the voters lack records that would go with a former one.
     async fn check_archives(&self) -> Result<(), LogError> {
-        let has_none = self.group.until(|now| now.sole_archives.is_empty());
+        // One that is not heard may be just connecting. It cannot have more than a copy that lacks nothing.
+        let lacks_nothing = self.group.gone() == 0;
+        let knows = |now: &Status| lacks_nothing || now.members.iter().all(|it| it.is_heard);
+        let has_none = self.group.until(|now| now.sole_archives.is_empty() && knows(now));
         _ = rt::first(has_none, pause(&self.mesh, NEWS)).await;
         match self.status().sole_archives.first() {
             Some(node) if !net_proto::planted!(ArchiveUnmissed) => Err(LogError::Members(format!(
-                "these vote now, but none of them has all old records of {node}: give that a vote again, keep it as a `learner`, or export them before you remove it"
+                "these vote now, but none of them keeps all old records of {node}: give that a vote again, keep it as a `learner`, or export them before you remove it"
             ))),
             _ => Ok(()),
         }

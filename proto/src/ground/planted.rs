@@ -210,7 +210,7 @@ bugs! {
     MemoryTrusted: "a new state needs no snapshot of removed records which it has found in memory",
     CallersHold: "calls of other nodes keep a log open that its program has dropped",
     SuccessorOvertaken: "a leader takes records again while its successor writes its vote",
-    GoneAtOnce: "a voter that has had the wrong folder loses its vote though the others cannot write",
+    CandidateImpatient: "a candidate gives up while it writes its own vote",
     ArchiveUnmissed: "voters are changed without a word though only a former one has the old records",
     UnmadeIgnored: "a new voter lacks no snapshot as long as nobody has made it",
     OneDiskTrusted: "a new state opens as soon as its own member has a snapshot of the records that all have removed",

@@ -18,7 +18,7 @@ use crate::time::Instant;
 const SUMMARY: &[u8] = b"replica:summary";
 /// The key of the mark that says which records a copy has from before it began anew, and for how many times it does: the newest.
 const EARLIER: &[u8] = b"replica:earlier";
-const MAX_EARLIER: usize = 256;
+pub(super) const MAX_EARLIER: usize = 256;
 /// The key of the mark with the [`Lineage`], as its message has it.
 const LINEAGE: &[u8] = b"replica:lineage";
 /// The key of the mark with the names of the folds that are not forgotten. Spaces part them.
@@ -455,7 +455,7 @@ impl Disk {
     }
 
     /// The positions that it has from before it began anew. What the files have between them may not be committed.
-    fn earlier(&self) -> impl Iterator<Item = Range<u64>> {
+    pub fn earlier(&self) -> impl Iterator<Item = Range<u64>> {
         let (numbers, _) = self.files.marked(EARLIER).unwrap_or_default().as_chunks::<8>();
         let all = numbers.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
         all.map(|[first, end]| first.max(self.files.oldest())..end).filter(|it| !it.is_empty())

@@ -347,7 +347,7 @@ impl Replica {
         (self.role, self.kept.leader) = (Role::Leader, self.kept.replica);
         // Only with a record of its own term does a leader learn what is committed.
         let begins = self.last().position + 1;
-        self.lead = Lead::new(begins);
+        self.lead = Lead { begins, ..Lead::default() };
         let at = Place { term: self.kept.term, position: begins };
         let first = wire::first_run(self.log, at, self.nonce);
         self.push(now, begins - 1, self.kept.term, [first].into(), out);

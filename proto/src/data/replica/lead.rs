@@ -23,15 +23,9 @@ pub(super) struct Lead {
     pub begins: u64,
     pub progress: BTreeMap<EntityId, Progress>,
     pub moving: Option<Moving>,
-    /// The voter whose copy was gone when it last [tried](Replica::untried) the others.
-    tried: Option<u64>,
 }
 
 impl Lead {
-    pub fn new(begins: u64) -> Self {
-        Self { begins, ..Self::default() }
-    }
-
     /// Up to where a node has the leader's records on disk, if it has answered.
     pub fn matched(&self, node: &EntityId) -> Option<u64> {
         self.progress.get(node).filter(|progress| progress.replica != 0).map(|progress| progress.matched)
@@ -232,15 +226,9 @@ impl Replica {
             return self.stop(out);
         }
         self.count_rounds(now);
-        self.lead.tried = self.lead.tried.filter(|copy| {
-            self.members().voters().any(|voter| voter.replica == *copy && self.is_gone(voter))
-        });
         if self.may_change()
-            && let Some(mut members) = self.next_members()
+            && let Some(members) = self.next_members()
         {
-            if let Some(copy) = self.untried() {
-                (members, self.lead.tried) = (self.members().clone(), Some(copy));
-            }
             self.change(now, members, out);
             self.count(out);
         }
@@ -264,19 +252,10 @@ impl Replica {
         self.let_go(now, out);
     }
 
-    /// Whether the node of this member has another copy now. That one comes back only if the node has had the wrong folder.
+    /// Whether the node of this member has another copy now: then that one is gone for ever.
     fn is_gone(&self, member: &Member) -> bool {
         let now = self.lead.progress.get(&member.node);
         member.node != self.me && now.is_some_and(|now| ![0, member.replica].contains(&now.replica))
-    }
-
-    /// The copy that is to go next, if the others have yet to show that they can do without it: by committing the same list once more. Of an odd
-    /// number of voters the next list needs as many, and until that is committed the old copy could not help them if it came back.
-    fn untried(&self) -> Option<u64> {
-        let members = self.members();
-        let gone = members.list.iter().find(|member| self.is_gone(member))?;
-        let is_needed = gone.votes && members.voters().count() % 2 == 1 && !planted!(GoneAtOnce);
-        Some(gone.replica).filter(|copy| is_needed && self.lead.tried != Some(*copy))
     }
 
     /// Whether those that it hears are a majority only with copies that are gone, and it cannot take these out before it has committed

@@ -43,6 +43,7 @@ use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
+use archives::Extent;
 use base::Base;
 use feed::Feed;
 use jam::Jam;
@@ -181,9 +182,8 @@ struct Other {
     /// Whether it lacks a snapshot, and its gap; and what it was told of this copy.
     lacks: (bool, u64),
     told_lacks: (bool, u64),
-    /// Where its records begin, if it keeps everything; and what it was told of this copy.
-    oldest: Option<u64>,
-    told_oldest: Option<u64>,
+    /// The positions of its records, if it keeps everything.
+    extent: Extent,
     /// The folds that it has open.
     open: Vec<String>,
     /// The last answer to its records was an ACK.
@@ -236,6 +236,7 @@ pub struct Replicated {
     base: Option<Base>,
     /// Who has given the last records before that, under whichever leader, and how many more seconds it gets for the next ones.
     archive: Option<(EntityId, u8)>,
+    extent: Extent,
     mending: Mending,
     jam: Jam,
     others: BTreeMap<EntityId, Other>,
@@ -275,6 +276,7 @@ impl Replicated {
             trimming,
             base: None,
             archive: None,
+            extent: Extent::default(),
             mending: Mending::default(),
             jam: Jam::default(),
             others: BTreeMap::new(),
@@ -409,6 +411,7 @@ impl Replicated {
                 if self.steering.site != Site::default() {
                     self.send(node, &Message::Site(self.steering.site.clone()));
                 }
+                self.say_extent(node);
             }
             Link::Rtt(rtt) => self.measured(node, rtt),
             Link::Down => self.down(now, node),
@@ -707,7 +710,7 @@ impl Replicated {
                 other.lacks = (lacks, gap);
                 self.trimming.snapshots.hear_gap(from, gap);
             }
-            Message::Archive(oldest) => other.oldest = Some(oldest),
+            Message::Archive(ranges) => other.extent = Extent(ranges),
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),

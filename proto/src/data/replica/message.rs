@@ -1,7 +1,9 @@
 //! All that the copies of a log say to each other: the frames of Raft, and what is around them.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
+use super::disk::MAX_EARLIER;
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::lineage::{Lineage, Reign};
@@ -9,7 +11,7 @@ use super::upkeep::{Answer, HOLDS, SIZE, Upkeep};
 use super::wire::{Frame, Say, flag, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
-use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::codec::{BufferTooSmall, DecodeError, Reader, VARINT_MAX, Wire, Writer};
 use crate::data::event::name;
 use crate::identity::EntityId;
 use crate::log::{MAX_APPEND, Run};
@@ -19,6 +21,8 @@ use crate::time::Duration;
 pub(super) const MAX_RUNS: usize = MAX_APPEND + 256;
 /// Longest message.
 pub(super) const MAX_MESSAGE: usize = MAX_RUNS + 256;
+/// Most ranges of an archive: its earlier ones, the one that it has come to, and what will follow.
+const MAX_RANGES: u64 = MAX_EARLIER as u64 + 2;
 
 const HELLO: u8 = 9;
 const SUBMIT: u8 = 10;
@@ -65,8 +69,9 @@ pub enum Message {
     /// Whether the sender needs a snapshot of another member for records that it does not have; and its gap: the
     /// last record that it or another member does without, and that it does not have. Whenever that changes.
     Lacks(bool, u64),
-    /// The sender keeps everything, and its readers find records from this position on. Whenever that changes.
-    Archive(u64),
+    /// The sender keeps everything, and has the records at these positions; the last range has no end. Before the first HELLO, and whenever
+    /// that changes.
+    Archive(Vec<Range<u64>>),
     /// Who has written the sender's committed records: before its first frame, and whenever that changes.
     Lineage(Lineage),
     /// To the leader of this term: append this.
@@ -107,7 +112,14 @@ impl Wire for Message {
             HANGS => Self::Hangs(flag(r)?),
             STARVED => Self::Starved(flag(r)?),
             LACKS => Self::Lacks(flag(r)?, number(r, "gap")?),
-            ARCHIVE => Self::Archive(number(r, "position")?),
+            ARCHIVE => {
+                let (value, limit) = (u64::from(r.u16("ranges")?), MAX_RANGES);
+                if value > limit {
+                    return Err(DecodeError::TooLarge { what: "ranges", value, limit });
+                }
+                let ranges = (0..value).map(|_| Ok(number(r, "position")?..number(r, "position")?));
+                Self::Archive(ranges.collect::<Result<_, DecodeError>>()?)
+            }
             LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
@@ -173,7 +185,11 @@ impl Wire for Message {
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
             Self::Lacks(lacks, gap) => w.put(&[LACKS, u8::from(*lacks)]).and_then(|()| w.u64(*gap)),
-            Self::Archive(oldest) => w.u8(ARCHIVE).and_then(|()| w.u64(*oldest)),
+            Self::Archive(ranges) => {
+                w.u8(ARCHIVE)?;
+                w.u16(ranges.len() as u16)?;
+                ranges.iter().flat_map(|it| [it.start, it.end]).try_for_each(|position| w.u64(position))
+            }
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
@@ -233,7 +249,7 @@ pub fn steering_samples() -> [(&'static str, Message); 10] {
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
         ("STARVED", Message::Starved(true)),
         ("LACKS", Message::Lacks(true, 7)),
-        ("ARCHIVE", Message::Archive(3)),
+        ("ARCHIVE", Message::Archive([1..3, 8..VARINT_MAX].into())),
     ]
 }
 

@@ -428,7 +428,9 @@ impl Replica {
             self.wake = None;
             self.tries += 1;
             self.pace.lost += u32::from(self.role == Role::Candidate { is_told: true });
-            if !self.is_hung(now) {
+            // Nobody has heard yet that it stands, and the term is used up either way.
+            let is_writing = self.role == Role::Candidate { is_told: false } && !planted!(CandidateImpatient);
+            if !self.is_hung(now) && !is_writing {
                 self.ask(now, out);
             }
         }

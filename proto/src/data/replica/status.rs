@@ -82,8 +82,8 @@ pub struct Status {
     /// The members that need a snapshot for records which they do not have, and have heard of a member that holds one, or all the records; or have not said
     /// yet what they hold. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
-    /// The members without a vote that keep everything, and have old records which no voter in reach has, though one of those is to keep
-    /// everything, too. These records are lost with them. Among this one and those that it can talk to, but for those that want no vote.
+    /// The members without a vote that keep everything, and have old records which every voter lacks that is to do the same, if there is such
+    /// a voter. These records are lost with them. Only this member and those that it can talk to count, and none that wants no vote.
     pub sole_archives: Vec<EntityId>,
 }
 

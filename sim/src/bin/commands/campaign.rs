@@ -46,7 +46,7 @@ const OF_RUNBOOK: u64 = 48;
 /// From one seed of a scenario to the next: a prime, so that it comes to each one once.
 const STRIDE: u64 = 137;
 /// How far it is, is said so often.
-const PROGRESS: Duration = Duration::from_secs(30);
+pub const PROGRESS: Duration = Duration::from_secs(30);
 /// Bytes of the stack of each thread: what a program's first one usually has, on which `world replay` runs.
 const STACK: usize = 8 << 20;
 

@@ -169,7 +169,17 @@ fn smaller(args: &[String]) -> Result<ExitCode, String> {
     // The wall clock only measures the simulator; nothing in the world sees it.
     #[allow(clippy::disallowed_methods)]
     let start = std::time::Instant::now();
-    let Some(shrunk) = shrink(&plan, 5_000, |p| live(p).err()) else {
+    let (mut runs, mut told) = (0, Duration::ZERO);
+    let run = |smaller: &Plan| {
+        runs += 1;
+        if start.elapsed() >= told + campaign::PROGRESS {
+            told = start.elapsed();
+            let (faults, nodes) = (smaller.faults.len(), smaller.nodes);
+            eprintln!("{runs} runs in {} s; it tries {faults} faults among {nodes} nodes", told.as_secs());
+        }
+        live(smaller).err()
+    };
+    let Some(shrunk) = shrink(&plan, 5_000, run) else {
         return Err(format!("{file} does not fail"));
     };
     let out = format!("{}.min.plan", file.strip_suffix(".plan").unwrap_or(&file));
@@ -265,8 +275,11 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     let mut bugs: Vec<_> = ALL.iter().filter(|(bug, ..)| !elsewhere(bug)).collect();
     if let Some(wanted) = &o.bug {
         let known = |name: &str| bugs.iter().copied().find(|(_, known, _)| *known == name);
-        let named =
-            wanted.split(',').map(|name| known(name).ok_or_else(|| format!("no bug is called {name}")));
+        let unknown = |name: &str| match ALL.iter().find(|(_, known, _)| *known == name) {
+            Some(_) => format!("no scenario looks for {name}, but a test does: see docs/SIMULATION.md"),
+            None => format!("no bug is called {name}"),
+        };
+        let named = wanted.split(',').map(|name| known(name).ok_or_else(|| unknown(name)));
         bugs = named.collect::<Result<_, _>>()?;
     }
     choose(Bug::None);

@@ -226,7 +226,7 @@ pub(super) fn both_ahead(crew: &mut Crew) -> Outcome {
     crew.install(&[SPARE], APART)
 }
 
-/// It starts once without its files, as when a volume is not mounted. The log rests, so nobody knows that the disk of another voter hangs.
+/// It starts once without its files, as when a volume is not mounted. The disk of another voter hangs, so the list without it is not committed.
 pub(super) fn wrong_folder(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.elects(1)?;
@@ -241,8 +241,11 @@ pub(super) fn wrong_folder(crew: &mut Crew) -> Outcome {
     crew.world.run_for(time)?;
     crew.kills(3);
     crew.copies(RECORDS, DESK, 3);
-    crew.open(&[3])?;
-    crew.appends(1, Kind::Plain, 0)?;
+    let calls = crew.begin_to_open(&[3], &|log| log)?;
+    crew.world.run_for(time)?;
     crew.folder(2, RECORDS).go_on();
+    crew.have_opened(&[3], &calls)?;
+    crew.shows(1, "healed: it votes again", PATIENCE, &|it| it.voters().count() == 3)?;
+    crew.appends(1, Kind::Plain, 0)?;
     VOTERS.into_iter().try_for_each(|node| crew.latest(node).and_then(|_| crew.has_all(node)))
 }

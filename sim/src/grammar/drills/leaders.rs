@@ -99,7 +99,8 @@ pub(super) fn uneven(crew: &mut Crew) -> Outcome {
     crew.holds(&format!("asked: two hand-overs take few elections, and have taken {terms}"), terms <= 12)
 }
 
-/// The time of a hand-over is enough for one commit of the preferred voter, and not for a second one with its vote.
+/// The time of a hand-over is enough for one commit of the preferred voter, and not for a second one with its vote. Then the vote of the
+/// next one takes longer than an election does, though its disk was fast so far.
 pub(super) fn slow_successor(crew: &mut Crew) -> Outcome {
     let (least, disk) = crew.case([(450, 150), (150, 50)]);
     crew.open_as(&VOTERS, &|log| log.timeouts(ms(least), ms(16_000)))?;
@@ -113,5 +114,12 @@ pub(super) fn slow_successor(crew: &mut Crew) -> Outcome {
         crew.world.run_for(ms(disk))?;
     }
     let after = crew.status(1)?;
-    crew.equal("asked: one election gives it the lead", (after.leader, after.term), (Some(id), before + 1))
+    crew.equal("asked: one election gives it the lead", (after.leader, after.term), (Some(id), before + 1))?;
+    crew.folder(2, RECORDS).mend(0);
+    crew.world.run_for(WATCH)?;
+    let before = crew.status(3)?.term;
+    crew.folder(3, RECORDS).delay_next(ms(crew.rng.range(600, 900)));
+    crew.elects(3)?;
+    let after = crew.status(3)?.term;
+    crew.equal("asked: one election gives the next one the lead", after, before + 1)
 }

@@ -71,9 +71,10 @@ const fn trial(seed: u64) -> usize {
     (seed % SEEDS) as usize % TRIALS.len()
 }
 
-/// The name of either.
-pub fn feature(seed: u64) -> &'static str {
-    drill(seed).map_or(TRIALS[trial(seed)].0, drills::name)
+/// The name of either; that of a drill with its case.
+pub fn feature(seed: u64) -> String {
+    let of_drill = |turn| format!("{}, case {}", drills::name(turn), turn % 2);
+    drill(seed).map_or_else(|| TRIALS[trial(seed)].0.into(), of_drill)
 }
 
 /// The faults of the runbook, in a fifth of the time of other runs.

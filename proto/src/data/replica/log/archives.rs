@@ -1,60 +1,61 @@
 //! Members that keep everything. A new one may have had to do without old records, so whoever replaces them has to know who still has those.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::{Replicated, Told};
+use super::Replicated;
+use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
 use crate::replica::Replica;
 use crate::replica::message::Message;
 
-/// Which records a member has, as far as it says.
-#[derive(Clone, Copy, Debug)]
-struct Extent {
-    /// The last record for readers that it does without; 0 if there is none.
-    gap: u64,
-    /// Where its records begin, if it keeps everything. That may be before the gap.
-    oldest: Option<u64>,
-}
+/// The positions of the records that a member has, or is sure to get; none if it trims.
+#[derive(Debug, Default)]
+pub(super) struct Extent(pub Vec<Range<u64>>);
 
 impl Extent {
-    /// Whether it keeps everything, and has a record that the other one has not.
-    fn exceeds(self, other: Self) -> bool {
-        let lacks = |position: u64| position <= other.gap && other.oldest.is_none_or(|it| position < it);
-        self.oldest.is_some_and(|oldest| self.gap < other.gap || lacks(oldest))
+    /// Whether it has a position that none of these ranges has.
+    fn exceeds<'a>(&self, others: &(impl Iterator<Item = &'a Range<u64>> + Clone)) -> bool {
+        let next = |at: &u64| others.clone().find(|range| range.contains(at)).map(|range| range.end);
+        self.0.iter().any(|own| core::iter::successors(Some(own.start), next).all(|at| at < own.end))
     }
 }
 
 impl Replicated {
-    fn extent(&self) -> Extent {
-        let oldest = (!self.trimming.trims()).then(|| self.disk.readable(0).start);
-        Extent { gap: self.trimming.snapshots.gap(), oldest }
+    /// Tells all others if the extent of this copy has changed.
+    pub(super) fn measure_extent(&mut self) {
+        if self.trimming.trims() {
+            return;
+        }
+        let (missed, gap) = (self.last_missed(), self.trimming.snapshots.gap());
+        // It has not come as far as others have trimmed, so it may have to leave out the next ones.
+        let so_far = Some(missed + 1..self.last() + 1).filter(|it| missed < gap && !it.is_empty());
+        let ranges = || self.disk.earlier().chain(so_far.clone()).chain(Some(gap + 1..VARINT_MAX));
+        if !ranges().eq(self.extent.0.iter().cloned()) {
+            self.extent = Extent(ranges().collect());
+            Vec::from_iter(self.others.keys().copied()).into_iter().for_each(|node| self.say_extent(node));
+        }
     }
 
-    pub(super) fn say_where_it_begins(&mut self) {
-        let Some(oldest) = self.extent().oldest else { return };
-        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
-            if other.told_oldest.replace(oldest) != Some(oldest) {
-                let message = Message::Archive(oldest).bytes().into();
-                self.told.push_back(Told::Send { to: *node, link: other.link, message });
-            }
+    pub(super) fn say_extent(&mut self, to: EntityId) {
+        if !self.extent.0.is_empty() {
+            self.send(to, &Message::Archive(self.extent.0.clone()));
         }
     }
 
     /// See [`Status::sole_archives`](crate::replica::Status::sole_archives).
     pub(super) fn sole_archives(&self, replica: &Replica) -> Vec<EntityId> {
         let said = |node: &EntityId| match self.others.get(node) {
-            _ if *node == self.me => Some((self.extent(), &self.steering.site)),
-            other => other
-                .filter(|it| it.is_up && self.trimming.snapshots.has_heard(node))
-                .map(|it| (Extent { gap: it.lacks.1, oldest: it.oldest }, &it.standing.site)),
+            _ if *node == self.me => Some((&self.extent, &self.steering.site)),
+            other => other.filter(|it| it.is_up).map(|it| (&it.extent, &it.standing.site)),
         };
-        let members = replica.members();
-        let voters = || members.voters().filter_map(|voter| Some(said(&voter.node)?.0));
+        let list = || replica.members().list.iter();
+        let kept = list().filter(|it| it.votes).filter_map(|it| said(&it.node)).flat_map(|(its, _)| &its.0);
         let is_sole = |node: &EntityId| {
-            said(node).is_some_and(|(its, site)| !site.is_learner && voters().all(|it| its.exceeds(it)))
-                && voters().any(|voter| voter.oldest.is_some())
+            said(node).is_some_and(|(its, site)| !site.is_learner && its.exceeds(&kept))
+                && kept.clone().next().is_some()
         };
-        members.list.iter().filter(|it| !it.votes).map(|it| it.node).filter(is_sole).collect()
+        list().filter(|it| !it.votes).map(|it| it.node).filter(is_sole).collect()
     }
 }
 
@@ -63,22 +64,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_exceeds_a_member_by_a_shorter_gap_or_by_what_it_has_before_that() {
-        let archive = |oldest, gap| Extent { gap, oldest: Some(oldest) };
-        let trimmed = |gap| Extent { gap, oldest: None };
-        for (one, other, exceeds) in [
-            (archive(1, 0), archive(1, 0), false),
-            (archive(1, 0), archive(10, 9), true),
-            (archive(1, 0), archive(1, 9), true),
-            (archive(1, 9), archive(10, 9), true),
-            (archive(1, 9), archive(1, 9), false),
-            (archive(1, 9), trimmed(5), true),
-            (archive(10, 9), trimmed(9), false),
-            (trimmed(0), archive(10, 9), false),
-            // Those before the other's oldest record were none for readers.
-            (archive(1, 0), archive(4, 0), false),
+    fn an_archive_exceeds_others_by_any_position_that_none_of_them_has() {
+        const END: u64 = VARINT_MAX;
+        let extent = |ranges: &[(u64, u64)]| Extent(ranges.iter().map(|(first, end)| *first..*end).collect());
+        for (one, others, exceeds) in [
+            (&[(1, END)][..], &[(1, END)][..], false),
+            (&[(1, END)], &[(10, END)], true),
+            (&[(1, 6), (10, END)], &[(1, 6), (10, END)], false),
+            (&[(1, 6), (10, END)], &[(1, 5), (10, END)], true),
+            (&[(1, END)], &[(1, 3), (6, END), (2, 6), (9, END)], false),
+            (&[(1, END)], &[(1, 3), (6, END), (2, 5), (9, END)], true),
+            (&[(10, END)], &[(1, END)], false),
+            (&[], &[(10, END)], false),
         ] {
-            assert_eq!(one.exceeds(other), exceeds, "{one:?} and {other:?}");
+            assert_eq!(extent(one).exceeds(&extent(others).0.iter()), exceeds, "{one:?} and {others:?}");
         }
     }
 }

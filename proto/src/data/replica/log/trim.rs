@@ -241,7 +241,7 @@ impl Replicated {
     }
 
     /// The last record for readers that is gone.
-    fn last_missed(&self) -> u64 {
+    pub(super) fn last_missed(&self) -> u64 {
         self.disk.visible_at(self.gone())
     }
 
@@ -263,7 +263,7 @@ impl Replicated {
         self.make_room(now);
         self.trimming.snapshots.has_records(self.last_missed(), self.disk.summary.applied);
         self.trimming.snapshots.count(self.me, &voters);
-        self.say_where_it_begins();
+        self.measure_extent();
         self.say_what_it_holds();
         let gone = self.gone();
         self.beside.trim(self.disk.readable(0).start - 1);
