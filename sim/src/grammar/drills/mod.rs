@@ -129,6 +129,10 @@ const ALL: &[(&str, Drill)] = &[
     ("only a former voter has the old records", damage::sole_archive),
     ("a successor has a slower disk than the leader", leaders::slow_successor),
     ("a voter starts once with the wrong folder", copies::wrong_folder),
+    (
+        "one voter is full and one cannot vote when the member with the state returns",
+        room::jam_beside_another,
+    ),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -72,6 +72,34 @@ pub(super) fn jam(crew: &mut Crew) -> Outcome {
     channel.iter().try_for_each(|_| events::come(crew, 0..3))
 }
 
+/// Only one disk is full. That of the third voter hangs or is empty, which is no worse than if it were away.
+pub(super) fn jam_beside_another(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    found(crew)?;
+    crew.elects(3)?;
+    crew.kills(1);
+    shrink(crew, 2, 9);
+    let mut calls = Vec::new();
+    while crew.status(3)?.full.is_empty() {
+        calls.push(crew.begins_to_append(2, Kind::Plain.record(LARGE)));
+        crew.world.run_for(ms(700))?;
+        crew.holds("covered: nothing is trimmed without a snapshot", calls.len() < 64)?;
+    }
+    let _opening = if crew.case([true, false]) {
+        crew.folder(3, RECORDS).stall();
+        drop(crew.begins_to_append(3, Kind::Plain.record(0)));
+        Vec::new()
+    } else {
+        crew.kills(3);
+        crew.wipes(3);
+        crew.begin_to_open(&[3], &|log| log)?
+    };
+    crew.world.run_for(WATCH)?;
+    open(crew, &[1])?;
+    crew.compute(&[1], OLD)?;
+    calls.iter().try_for_each(|call| crew.succeeds("full: the log goes on", call).map(drop))
+}
+
 /// Another one leads, and it removes nothing.
 pub(super) fn full_leader(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;

@@ -7,8 +7,8 @@ use super::pull::{Lack, Need, Search};
 use super::{Phase, Replicated};
 use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
-use crate::replica::Replica;
 use crate::replica::upkeep::Answer;
+use crate::replica::{Member, Replica};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
@@ -31,14 +31,20 @@ impl Replicated {
         heard.filter(|node| self.others.get(node).is_some_and(|other| other.room.is_full()))
     }
 
-    /// Whether it hears a majority only with voters that can write nothing, and a snapshot from here may change that.
+    /// Whether it hears a majority only with voters that can write nothing, and a snapshot from here may change that for one of them.
     fn is_jammed(&self, replica: &Replica) -> bool {
         if !replica.hears_majority() || !self.trimming.may_offer() {
             return false;
         }
         let (voters, full) = (|| replica.members().voters(), self.full());
-        let heard = voters().filter(|voter| voter.node == self.me || replica.hears(&voter.node));
-        2 * heard.filter(|voter| !full.contains(&voter.node)).count() <= voters().count()
+        let heard = || voters().filter(|voter| voter.node == self.me || replica.hears(&voter.node));
+        // Such a one helps no more than one that is away.
+        let is_out = |voter: &Member| {
+            let other = self.others.get(&voter.node).filter(|_| !planted!(JamUnseen));
+            other.is_some_and(|it| it.standing.hangs || it.copy.is_some_and(|copy| copy != voter.replica))
+        };
+        let able = heard().filter(|voter| !full.contains(&voter.node) && !is_out(voter));
+        heard().any(|voter| full.contains(&voter.node)) && 2 * able.count() <= voters().count()
     }
 
     /// The same, or it is this copy that can write nothing: the others go on without it, and may compute no fold.
