@@ -286,8 +286,9 @@ fn members_fails_if_the_new_archive_has_the_first_records_and_the_last_but_not_a
 }
 
 #[test]
-fn members_hears_of_the_old_archive_also_at_a_member_that_has_just_started() {
-    let mut all = one_archive(100, |a, b| if a == 1 || b == 1 { 40 * MS } else { MS });
+fn members_compares_the_archives_also_at_a_member_that_has_just_started_and_while_the_new_one_is_away() {
+    let mut all =
+        one_archive(100, |a, b| if [a, b].iter().any(|it| [1, 2].contains(it)) { 40 * MS } else { MS });
     all.crash(1);
     all.open([2], ReplicatedLogBuilder::existing);
     all.log(2);
@@ -295,8 +296,13 @@ fn members_hears_of_the_old_archive_also_at_a_member_that_has_just_started() {
     all.open([1], ReplicatedLogBuilder::existing);
     all.log(1);
     assert!(misses_archive(&mut all, 3));
-    restart(&mut all, 3, KEEP);
-    assert!(misses_archive(&mut all, 3));
+    for (host, keep) in [(3, KEEP), (1, u64::MAX)] {
+        restart(&mut all, host, keep);
+        assert!(misses_archive(&mut all, host));
+    }
+    all.crash(2);
+    all.run_for(secs(40));
+    assert!(misses_archive(&mut all, 0), "the new archive is away");
 }
 
 #[test]

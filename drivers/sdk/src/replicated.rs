@@ -637,8 +637,8 @@ impl ReplicatedLog {
     ///
     /// If one of them is then [without a snapshot](Status::without_snapshot) that it needs, this waits until it hears a majority that is not.
     /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone. It fails as well while
-    /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep. In a log that has trimmed, it
-    /// waits up to 3 s to hear that from members that are away.
+    /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep. In a log that has trimmed, or at a
+    /// member without a vote, it waits up to 3 s to hear that from those that are away.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -679,9 +679,13 @@ impl ReplicatedLog {
 
     /// Fails if the voters lack records that would go with a former one.
     async fn check_archives(&self) -> Result<(), LogError> {
-        // One that is not heard may be just connecting. It cannot have more than a copy that lacks nothing.
-        let lacks_nothing = self.group.gone() == 0;
-        let knows = |now: &Status| lacks_nothing || now.members.iter().all(|it| it.is_heard);
+        // One that is not heard may be just connecting. None has more than a copy that lacks nothing, but without a vote it may be this one
+        // that has most.
+        let (me, lacks_any) = (self.mesh.id(), self.group.gone() > 0);
+        let knows = |now: &Status| {
+            let votes = now.voters().any(|voter| voter == me);
+            now.members.iter().all(|it| it.is_heard || !lacks_any && (votes || !it.votes))
+        };
         let has_none = self.group.until(|now| now.sole_archives.is_empty() && knows(now));
         _ = rt::first(has_none, pause(&self.mesh, NEWS)).await;
         match self.status().sole_archives.first() {

@@ -47,6 +47,10 @@ impl Replica {
             }
             Say::Lead => {
                 if !self.is_leader() && self.is_voter(self.kept.replica) {
+                    // Its last ACK once more: the leader hears nothing else before the vote is written.
+                    if self.acked > 0 {
+                        self.say(from, Say::Ack { durable: self.acked }, out);
+                    }
                     // It has time to win.
                     (self.wake, self.tries) = (None, self.tries.max(1));
                     self.stand(out);
@@ -70,7 +74,10 @@ impl Replica {
             }
             // It believes that this node leads.
             Say::Ack { .. } | Say::Fork { .. } if !self.is_leader() => self.say(from, Say::Over, out),
-            Say::Ack { durable } => self.acknowledged(from, replica, durable),
+            Say::Ack { durable } => {
+                self.await_successor(now, from);
+                self.acknowledged(from, replica, durable);
+            }
             Say::Fork { ends } => self.forked(from, replica, &ends),
         }
     }

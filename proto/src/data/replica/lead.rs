@@ -58,7 +58,17 @@ pub(super) struct Moving {
     pub to: EntityId,
     /// If it does not lead by then, this one goes on.
     pub until: Instant,
-    is_told: bool,
+    stage: Stage,
+}
+
+/// How far a successor is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Stage {
+    CatchesUp,
+    /// LEAD has left,
+    Told,
+    /// and it has been heard since.
+    Stands,
 }
 
 /// How far a node is.
@@ -205,7 +215,8 @@ impl Replica {
         if to == self.me || !self.hears(&to) || !votes {
             return Err(Refused::NotAble);
         }
-        self.lead.moving = Some(Moving { to, until: now + self.pace.hand_over(tries), is_told: false });
+        self.lead.moving =
+            Some(Moving { to, until: now + self.pace.hand_over(tries), stage: Stage::CatchesUp });
         self.settle(now, out);
         Ok(())
     }
@@ -249,7 +260,7 @@ impl Replica {
         for node in self.lead.progress.keys().copied().collect::<Vec<_>>() {
             self.feed(node, out);
         }
-        self.let_go(now, out);
+        self.let_go(out);
     }
 
     /// Whether the node of this member has another copy now: then that one is gone for ever.
@@ -504,17 +515,25 @@ impl Replica {
     // --- the lead
 
     /// Tells the node that is to lead that it can.
-    fn let_go(&mut self, now: Instant, out: &mut Vec<Out>) {
+    fn let_go(&mut self, out: &mut Vec<Out>) {
         let last = self.last().position;
-        let Some(moving) = self.lead.moving.as_mut().filter(|moving| !moving.is_told) else { return };
+        let Some(moving) = self.lead.moving.as_mut().filter(|it| it.stage == Stage::CatchesUp) else {
+            return;
+        };
         let has_all = self.lead.progress.get(&moving.to).is_some_and(|progress| progress.matched == last);
         if has_all {
-            moving.is_told = true;
-            if !planted!(SuccessorOvertaken) {
-                moving.until = moving.until.max(now + self.pace.patience().max(STANDING));
-            }
+            moving.stage = Stage::Told;
             let to = moving.to;
             self.say(to, Say::Lead, out);
+        }
+    }
+
+    /// An ACK comes. If it answers LEAD, any further record would only make the successor lose.
+    pub(super) fn await_successor(&mut self, now: Instant, from: EntityId) {
+        let moving = self.lead.moving.as_mut().filter(|_| !planted!(SuccessorOvertaken));
+        if let Some(moving) = moving.filter(|it| it.to == from && it.stage == Stage::Told) {
+            let until = now + self.pace.patience().max(STANDING);
+            (moving.stage, moving.until) = (Stage::Stands, moving.until.max(until));
         }
     }
 }

@@ -236,7 +236,9 @@ pub struct Replicated {
     base: Option<Base>,
     /// Who has given the last records before that, under whichever leader, and how many more seconds it gets for the next ones.
     archive: Option<(EntityId, u8)>,
+    /// Its own, and those of voters that are away.
     extent: Extent,
+    extents_away: BTreeMap<EntityId, Extent>,
     mending: Mending,
     jam: Jam,
     others: BTreeMap<EntityId, Other>,
@@ -277,6 +279,7 @@ impl Replicated {
             base: None,
             archive: None,
             extent: Extent::default(),
+            extents_away: BTreeMap::new(),
             mending: Mending::default(),
             jam: Jam::default(),
             others: BTreeMap::new(),
@@ -688,7 +691,8 @@ impl Replicated {
     fn down(&mut self, now: Instant, node: EntityId) {
         self.trimming.snapshots.down(node);
         self.steering.placed = None;
-        if self.others.remove(&node).is_some_and(|other| other.is_up) {
+        if let Some(other) = self.others.remove(&node).filter(|other| other.is_up) {
+            self.remember_extent(node, other.extent);
             self.raft(now, In::Down(node));
         }
     }

@@ -83,7 +83,8 @@ pub struct Status {
     /// yet what they hold. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
     /// The members without a vote that keep everything, and have old records which every voter lacks that is to do the same, if there is such
-    /// a voter. These records are lost with them. Only this member and those that it can talk to count, and none that wants no vote.
+    /// a voter. These records are lost with them. Among this one and those that it can talk to, but for those that want no vote. A voter that is
+    /// away counts with what it has said last, if this member has heard it since it opened the log.
     pub sole_archives: Vec<EntityId>,
 }
 

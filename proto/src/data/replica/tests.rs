@@ -126,7 +126,7 @@ fn the_table_holds() {
         (2, 0, vote(false, place(1, 9)), ["follower", "asking", "candidate", "leader BATCH"]),
         (2, 0, asked, ["follower", "candidate VOTE", "candidate", "leader"]),
         (2, 0, granted, ["follower", "asking", "leader BATCH", "leader"]),
-        (1, 0, Say::Lead, ["candidate VOTE", "candidate VOTE", "candidate VOTE", "leader"]),
+        (1, 0, Say::Lead, ["candidate ACK VOTE", "candidate VOTE", "candidate VOTE", "leader"]),
         (1, 0, Say::Over, ["follower", "asking", "candidate", "leader"]),
         (1, 1, Say::Over, ["follower", "follower", "follower", "follower OVER"]),
     ];

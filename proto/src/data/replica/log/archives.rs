@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::Replicated;
+use super::{Phase, Replicated};
 use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
 use crate::replica::Replica;
@@ -43,6 +43,13 @@ impl Replicated {
         }
     }
 
+    /// The link with a node has ended.
+    pub(super) fn remember_extent(&mut self, node: EntityId, extent: Extent) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        self.extents_away.insert(node, extent);
+        self.extents_away.retain(|node, _| replica.members().voters().any(|voter| voter.node == *node));
+    }
+
     /// See [`Status::sole_archives`](crate::replica::Status::sole_archives).
     pub(super) fn sole_archives(&self, replica: &Replica) -> Vec<EntityId> {
         let said = |node: &EntityId| match self.others.get(node) {
@@ -50,7 +57,8 @@ impl Replicated {
             other => other.filter(|it| it.is_up).map(|it| (&it.extent, &it.standing.site)),
         };
         let list = || replica.members().list.iter();
-        let kept = list().filter(|it| it.votes).filter_map(|it| said(&it.node)).flat_map(|(its, _)| &its.0);
+        let last_said = |node| said(node).map(|(its, _)| its).or_else(|| self.extents_away.get(node));
+        let kept = list().filter(|it| it.votes).filter_map(|it| last_said(&it.node)).flat_map(|its| &its.0);
         let is_sole = |node: &EntityId| {
             said(node).is_some_and(|(its, site)| !site.is_learner && its.exceeds(&kept))
                 && kept.clone().next().is_some()
