@@ -180,7 +180,12 @@ fn the_lead_does_not_return_to_a_voter_whose_read_hangs_and_that_can_lead_if_it_
     let term = all.status(2).term;
     all.run_for(secs(30));
     assert_eq!((all.status(2).term, all.status(2).stall()), (term, None));
+    // The third voter lacks a record, and so cannot win.
+    all.world.partition(&[2], &[0, 1], true);
+    all.run_for(secs(3));
+    all.append(0);
     all.crash(1);
+    all.world.partition(&[2], &[0, 1], false);
     all.append(2);
     assert_eq!(all.status(2).leader, Some(id(0)));
 }
