@@ -6,7 +6,7 @@ use core::mem;
 use core::ops::Range;
 
 use super::lineage::Lineage;
-use super::message::{MAX_RUNS, Message};
+use super::message::{MAX_EARLIER, MAX_RUNS, Message};
 use super::reserve::{MARKS, Outlook, Reserve};
 use super::wire::is_own;
 use super::{Hole, Kept, Write};
@@ -16,9 +16,8 @@ use crate::time::Instant;
 
 /// The key of the mark with the [`Summary`]; that with the [`Kept`] is [`REPLICA`].
 const SUMMARY: &[u8] = b"replica:summary";
-/// The key of the mark that says which records a copy has from before it began anew, and for how many times it does: the newest.
+/// The key of the mark that says which records a copy has from before it began anew.
 const EARLIER: &[u8] = b"replica:earlier";
-pub(super) const MAX_EARLIER: usize = 256;
 /// The key of the mark with the [`Lineage`], as its message has it.
 const LINEAGE: &[u8] = b"replica:lineage";
 /// The key of the mark with the names of the folds that are not forgotten. Spaces part them.

@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::disk::MAX_EARLIER;
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::lineage::{Lineage, Reign};
@@ -21,6 +20,8 @@ use crate::time::Duration;
 pub(super) const MAX_RUNS: usize = MAX_APPEND + 256;
 /// Longest message.
 pub(super) const MAX_MESSAGE: usize = MAX_RUNS + 256;
+/// Most ranges of records that an archive keeps from before its gaps: the newest ones.
+pub(super) const MAX_EARLIER: usize = 256;
 /// Most ranges of an archive: its earlier ones, the one that it has come to, and what will follow.
 const MAX_RANGES: u64 = MAX_EARLIER as u64 + 2;
 
