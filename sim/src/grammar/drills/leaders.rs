@@ -1,6 +1,6 @@
 //! Who leads, where the settings or the disks make that hard.
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -113,8 +113,10 @@ pub(super) fn slow_successor(crew: &mut Crew) -> Outcome {
         crew.appends(1, Kind::Plain, 0)?;
         crew.world.run_for(ms(disk))?;
     }
-    let after = crew.status(1)?;
-    crew.equal("asked: one election gives it the lead", (after.leader, after.term), (Some(id), before + 1))?;
+    // It may have lagged by more than a hand-over each time.
+    crew.shows(1, "asked: the preferred voter leads", PATIENCE, &|it| it.leader == Some(id))?;
+    let after = crew.status(1)?.term;
+    crew.equal("asked: one election gives it the lead", after, before + 1)?;
     crew.folder(2, RECORDS).mend(0);
     crew.world.run_for(WATCH)?;
     let before = crew.status(3)?.term;
