@@ -66,15 +66,13 @@ fn wishes_that_were_given_up_undo_nothing_and_a_busy_leader_stays() {
     }
 }
 
-/// The trial aims at a moment, which not every seed meets.
 #[test]
 fn a_member_that_closes_its_log_does_not_refuse_a_record_that_it_has_passed_on() {
-    let meets = |seed| {
-        live(&Plan::quiet("replicas", seed, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
-        let reached = marks::take().marks;
+    live(&Plan::quiet("replicas", 141, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
+    let reached = marks::take().marks;
+    assert!(
         reached.get("a call has failed, and its record is in the log").is_some_and(|(hits, _)| *hits > 0)
-    };
-    assert!((41..1_000).step_by(100).any(meets));
+    );
 }
 
 #[test]
