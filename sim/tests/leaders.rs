@@ -540,3 +540,26 @@ fn a_leader_that_hears_nobody_is_replaced_though_its_first_complaints_are_lost()
     }
     assert!([1, 2].map(|host| Some(id(host))).contains(&all.status(1).leader));
 }
+
+/// The leader does not reach 3, the disk of 2 hangs, and 4 is still listed though it has lost its copy. 1 reaches all.
+#[test]
+fn the_lead_goes_to_a_voter_that_reaches_a_majority_without_an_empty_one() {
+    const FOLDER: &str = "node/net-logs/orders";
+    let mut all = Machines::new(&[""; 5]);
+    all.tune = |mesh| mesh.relay(false);
+    (0..5).rev().for_each(|host| all.crash(host));
+    (0..5).for_each(|host| all.start(host));
+    all.open(0..5, |log| log.voters((0..5).map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all.world.partition(&[0], &[3], true);
+    all.world.disk(2, FOLDER).stall();
+    assert_eq!(write(&mut all, 0, 5).leader, Some(id(0)));
+    all.crash(4);
+    let disk = all.world.disk(4, FOLDER);
+    let Ok(Stored::Names(files)) = disk.hold().run(StoreOp::List) else { panic!("a folder") };
+    files.into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+    all.start(4);
+    all.open([4], |log| log.existing());
+    assert_eq!(write(&mut all, 1, 1).leader, Some(id(1)));
+}

@@ -170,7 +170,7 @@ fn publish_log(node: EntityId, log: &str, s: &Status) {
         gauge "net_log_is_full" = f64::from(s.is_full);
         gauge "net_log_is_stalled" = f64::from(s.stall().is_some());
         gauge "net_log_voters" = s.voters().count() as f64;
-        gauge "net_log_voters_heard" = s.members.iter().filter(|it| it.votes && it.is_heard).count() as f64;
+        gauge "net_log_voters_heard" = s.votes_heard() as f64;
         counter "net_log_leader_changes" = s.leader_changes;
     }
     for member in &s.members {

@@ -279,9 +279,8 @@ fn is_well(answers: &Answers, status: &Status) -> Result<()> {
 fn has_lost_vote(answers: &Answers, status: &Status, node: EntityId) -> bool {
     let says = |status: &Status| status.members.iter().any(|it| it.node == node && it.has_lost_vote);
     let is_new = |own: &Status| own.log == status.log && (says(own) || own.end.is_some_and(|end| end.1 == 0));
-    status.leader.is_none()
-        && status.voters().any(|voter| voter == node)
-        && (says(status) || answers.get(&node).is_some_and(is_new))
+    let has_vote = status.voters().any(|voter| voter == node);
+    says(status) || status.leader.is_none() && has_vote && answers.get(&node).is_some_and(is_new)
 }
 
 /// Whether the other voters are no majority, wherever they are.

@@ -23,6 +23,8 @@ pub(super) struct Lead {
     pub begins: u64,
     pub progress: BTreeMap<EntityId, Progress>,
     pub moving: Option<Moving>,
+    /// The copy without which it has last [tried](Replica::untried) the other voters, for as long as that is gone.
+    pub tried: Option<u64>,
 }
 
 impl Lead {
@@ -237,9 +239,15 @@ impl Replica {
             return self.stop(out);
         }
         self.count_rounds(now);
+        self.lead.tried = self.lead.tried.filter(|copy| {
+            self.members().voters().any(|voter| voter.replica == *copy && self.is_gone(voter))
+        });
         if self.may_change()
-            && let Some(members) = self.next_members()
+            && let Some(mut members) = self.next_members()
         {
+            if let Some(copy) = self.untried() {
+                (members, self.lead.tried) = (self.members().clone(), Some(copy));
+            }
             self.change(now, members, out);
             self.count(out);
         }
@@ -263,10 +271,19 @@ impl Replica {
         self.let_go(out);
     }
 
-    /// Whether the node of this member has another copy now: then that one is gone for ever.
+    /// Whether the node of this member has another copy now: then that one is gone, unless the node only has the wrong folder.
     fn is_gone(&self, member: &Member) -> bool {
         let now = self.lead.progress.get(&member.node);
         member.node != self.me && now.is_some_and(|now| ![0, member.replica].contains(&now.replica))
+    }
+
+    /// The copy that is to go next, if the others have yet to show that they can do without it: by committing the same list once more. Of an odd
+    /// number of voters the next list needs as many, and until that is committed the old copy could not help them if it came back.
+    fn untried(&self) -> Option<u64> {
+        let members = self.members();
+        let gone = members.list.iter().find(|member| self.is_gone(member))?;
+        let is_needed = gone.votes && members.voters().count() % 2 == 1 && !planted!(GoneAtOnce);
+        Some(gone.replica).filter(|copy| is_needed && self.lead.tried != Some(*copy))
     }
 
     /// Whether those that it hears are a majority only with copies that are gone, and it cannot take these out before it has committed

@@ -16,6 +16,7 @@ mod pull;
 mod steer;
 mod trace;
 mod trim;
+mod voters;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -170,8 +171,9 @@ struct Other {
     /// What it has said of its own records, and whether it was told the same of those here.
     lineage: Lineage,
     knows_lineage: bool,
-    /// The number of its copy, if it has sent a frame since this one last had a leader.
+    /// The number of its copy, and what it was told of this one.
     copy: Option<u64>,
+    told_copy: Option<u64>,
     feed: Feed,
     /// What it said of its disk, and which word of this node's it has had.
     room: Room,
@@ -358,8 +360,9 @@ impl Replicated {
             status.is_starved = leader.is_some_and(|it| it.standing.starves);
             status.is_blocked = status.leader.is_some() && self.is_blocked(replica);
             // Who opens it is not told so before a recovery is durable.
-            let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
-            status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);
+            let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit;
+            // Also for a copy that is not listed yet: that takes a commit, and so may take its snapshot.
+            status.is_jammed = is_opened && self.waits_for_snapshot(replica);
             let is_stranger = |other: &Other| {
                 other.is_apart() || matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log)
             };
@@ -708,6 +711,7 @@ impl Replicated {
             }
             Message::Hello(stand) => other.stand = Some(stand),
             Message::Site(site) => other.standing.site = site,
+            Message::Copy(copy) => other.copy = Some(copy),
             Message::Hangs(hangs) => other.standing.hangs = hangs,
             Message::Starved(is_starved) => other.standing.starves = is_starved,
             Message::Lacks(lacks, gap) => {
@@ -719,7 +723,6 @@ impl Replicated {
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {
-                other.copy = Some(frame.replica);
                 match frame.say {
                     Say::Batch { committed, .. } => other.committed = committed,
                     _ if frame.term != other.feed.term => {}
@@ -770,6 +773,7 @@ impl Replicated {
                 new.extend(other.is_silent.then_some(In::Silent(*node)));
             }
         }
+        self.say_copy();
         self.tell_lineage();
         new.into_iter().for_each(|input| self.raft(now, input));
     }

@@ -38,6 +38,7 @@ const LINEAGE: u8 = 24;
 const STARVED: u8 = 25;
 const LACKS: u8 = 26;
 const ARCHIVE: u8 = 27;
+const COPY: u8 = 28;
 
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +60,8 @@ pub enum Message {
     Upkeep(Upkeep),
     /// Which log the sender has under this name. The first message, and again whenever that changes.
     Hello(Stand),
+    /// The number of the sender's copy: before its first frame, and whenever that changes.
+    Copy(u64),
     /// What the sender is. It comes before the first HELLO, unless there is nothing to say.
     Site(Site),
     /// To the leader: the sender's round trip to a majority, in whole microseconds. `None`: it should not lead.
@@ -110,6 +113,7 @@ impl Wire for Message {
             }
             DISTANCE if r.is_empty() => Self::Distance(None),
             DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
+            COPY => Self::Copy(r.u64("copy")?),
             HANGS => Self::Hangs(flag(r)?),
             STARVED => Self::Starved(flag(r)?),
             LACKS => Self::Lacks(flag(r)?, number(r, "gap")?),
@@ -183,6 +187,7 @@ impl Wire for Message {
                 w.u8(DISTANCE)?;
                 distance.iter().try_for_each(|time| w.u32(time.as_micros().try_into().unwrap_or(u32::MAX)))
             }
+            Self::Copy(copy) => w.u8(COPY).and_then(|()| w.u64(*copy)),
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
             Self::Lacks(lacks, gap) => w.put(&[LACKS, u8::from(*lacks)]).and_then(|()| w.u64(*gap)),
@@ -238,7 +243,7 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 10] {
+pub fn steering_samples() -> [(&'static str, Message); 11] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
@@ -251,6 +256,7 @@ pub fn steering_samples() -> [(&'static str, Message); 10] {
         ("STARVED", Message::Starved(true)),
         ("LACKS", Message::Lacks(true, 7)),
         ("ARCHIVE", Message::Archive([1..3, 8..VARINT_MAX].into())),
+        ("COPY", Message::Copy(0x33)),
     ]
 }
 

@@ -59,7 +59,7 @@ pub struct Status {
     pub is_hanging: bool,
     /// Whether the leader says that it cannot read the record which this copy needs next, and has not got it from another member yet.
     pub is_starved: bool,
-    /// Whether there is a leader, but no majority of the voters takes records: their disks are full or hang. The leader also counts those that
+    /// Whether there is a leader, but no majority of the voters takes records: their disks are full or hang, or they have lost their copies. The leader also counts those that
     /// are [starved](Self::is_starved), or that it does not hear; others cannot know of them.
     pub is_blocked: bool,
     /// Whether it was closed, or has failed. All else is then as it was last.
@@ -123,7 +123,7 @@ pub struct MemberStatus {
     pub node: EntityId,
     /// Whether it votes. Others only learn the records.
     pub votes: bool,
-    /// While this node has no leader: the copy that had the vote is gone, so it counts for no majority. Only a leader gives the new one a vote.
+    /// Its node has another copy than the one that had the vote, so it counts for no majority. Only a majority gives the new one a vote.
     #[serde(default)]
     pub has_lost_vote: bool,
     /// Whether it is to vote; a new voter does as soon as it has the records.
@@ -154,7 +154,7 @@ impl Status {
             MemberStatus {
                 node,
                 votes,
-                has_lost_vote: votes && leader.is_none() && copy.is_some_and(|copy| !replica.is_voter(copy)),
+                has_lost_vote: votes && copy.is_some_and(|copy| !replica.is_voter(copy)),
                 is_to_vote,
                 is_heard: is_me || replica.hears(&node),
                 lag: has.map(|has| replica.committed.saturating_sub(has)),

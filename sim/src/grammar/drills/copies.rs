@@ -1,7 +1,7 @@
 //! A folder is not what its node has left there: how opening fails, and the way out.
 
 use net_sdk::call::Cause;
-use net_sdk::log::{LogError, ReplicaFailure};
+use net_sdk::log::{LogError, ReplicaFailure, Stall};
 use net_sdk::{CallError, RemoteLog};
 
 use super::crew::{
@@ -226,7 +226,8 @@ pub(super) fn both_ahead(crew: &mut Crew) -> Outcome {
     crew.install(&[SPARE], APART)
 }
 
-/// It starts once without its files, as when a volume is not mounted. The disk of another voter hangs, so the list without it is not committed.
+/// It starts once without its files, as when a volume is not mounted. Another voter is dead; or its disk hangs, which nobody knows as the
+/// log rests.
 pub(super) fn wrong_folder(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.elects(1)?;
@@ -235,17 +236,25 @@ pub(super) fn wrong_folder(crew: &mut Crew) -> Outcome {
     crew.closes(3)?;
     crew.copies(RECORDS, 3, DESK);
     crew.wipes(3);
-    crew.folder(2, RECORDS).stall();
+    let hangs = crew.case([true, false]);
+    if hangs {
+        crew.folder(2, RECORDS).stall()
+    } else {
+        crew.kills(2)
+    }
     let _opening = crew.begin_to_open(&[3], &|log| log)?;
-    let time = WATCH * crew.case([1, 3]);
-    crew.world.run_for(time)?;
+    let stall = Some(if hangs { Stall::Blocked } else { Stall::Leaderless });
+    crew.shows(1, "shown: too few voters are left", PATIENCE, &|it| {
+        it.stall() == stall && it.votes_heard() == 1 + usize::from(hangs)
+    })?;
     crew.kills(3);
     crew.copies(RECORDS, DESK, 3);
-    let calls = crew.begin_to_open(&[3], &|log| log)?;
-    crew.world.run_for(time)?;
-    crew.folder(2, RECORDS).go_on();
-    crew.have_opened(&[3], &calls)?;
-    crew.shows(1, "healed: it votes again", PATIENCE, &|it| it.voters().count() == 3)?;
+    crew.open(&[3])?;
     crew.appends(1, Kind::Plain, 0)?;
+    if hangs {
+        crew.folder(2, RECORDS).go_on()
+    } else {
+        crew.open(&[2])?
+    }
     VOTERS.into_iter().try_for_each(|node| crew.latest(node).and_then(|_| crew.has_all(node)))
 }

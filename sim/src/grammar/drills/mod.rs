@@ -133,6 +133,7 @@ const ALL: &[(&str, Drill)] = &[
         "one voter is full and one cannot vote when the member with the state returns",
         room::jam_beside_another,
     ),
+    ("only a copy without a vote can end a jam", room::jam_without_vote),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -1,8 +1,12 @@
 //! Records and snapshots share a small disk.
 
-use net_sdk::log::WhenFull;
+use std::sync::mpsc::Receiver;
 
-use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use net_sdk::log::{LogError, WhenFull};
+
+use super::crew::{
+    ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
 use super::events;
 use super::tally::{Kind, OLD, WEIGHT};
 use crate::disk::Disk;
@@ -72,12 +76,8 @@ pub(super) fn jam(crew: &mut Crew) -> Outcome {
     channel.iter().try_for_each(|_| events::come(crew, 0..3))
 }
 
-/// Only one disk is full. That of the third voter hangs or is empty, which is no worse than if it were away.
-pub(super) fn jam_beside_another(crew: &mut Crew) -> Outcome {
-    crew.keep = KEEP;
-    found(crew)?;
-    crew.elects(3)?;
-    crew.kills(1);
+/// Member 2 appends until its small disk is full; the calls.
+fn fill(crew: &mut Crew) -> Outcome<Vec<Receiver<Result<u64, LogError>>>> {
     shrink(crew, 2, 9);
     let mut calls = Vec::new();
     while crew.status(3)?.full.is_empty() {
@@ -85,6 +85,16 @@ pub(super) fn jam_beside_another(crew: &mut Crew) -> Outcome {
         crew.world.run_for(ms(700))?;
         crew.holds("covered: nothing is trimmed without a snapshot", calls.len() < 64)?;
     }
+    Ok(calls)
+}
+
+/// Only one disk is full. That of the third voter hangs or is empty, which is no worse than if it were away.
+pub(super) fn jam_beside_another(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    found(crew)?;
+    crew.elects(3)?;
+    crew.kills(1);
+    let calls = fill(crew)?;
     let _opening = if crew.case([true, false]) {
         crew.folder(3, RECORDS).stall();
         drop(crew.begins_to_append(3, Kind::Plain.record(0)));
@@ -97,6 +107,30 @@ pub(super) fn jam_beside_another(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     open(crew, &[1])?;
     crew.compute(&[1], OLD)?;
+    calls.iter().try_for_each(|call| crew.succeeds("full: the log goes on", call).map(drop))
+}
+
+/// One disk is full, and voter 1 is empty. The state is computed there, though no commit can take that copy in; or at a learner, which
+/// gets no frame from it, as nobody leads.
+pub(super) fn jam_without_vote(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    let maker = crew.case([1, SPARE]);
+    open(crew, &VOTERS)?;
+    if maker == SPARE {
+        open(crew, &[SPARE])?;
+    }
+    crew.compute(&[maker], OLD)?;
+    crew.appends(1, Kind::Heavy, 0)?;
+    crew.agree(&[maker], &[])?;
+    crew.elects(if maker == 1 { 3 } else { 1 })?;
+    crew.kills(maker);
+    let calls = fill(crew)?;
+    crew.kills(1);
+    crew.wipes(1);
+    let _opening = (maker == SPARE).then(|| crew.begin_to_open(&[1], &|log| log)).transpose()?;
+    crew.world.run_for(WATCH)?;
+    open(crew, &[maker])?;
+    crew.compute(&[maker], OLD)?;
     calls.iter().try_for_each(|call| crew.succeeds("full: the log goes on", call).map(drop))
 }
 

@@ -7,8 +7,8 @@ use super::pull::{Lack, Need, Search};
 use super::{Phase, Replicated};
 use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
+use crate::replica::Replica;
 use crate::replica::upkeep::Answer;
-use crate::replica::{Member, Replica};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
@@ -36,20 +36,15 @@ impl Replicated {
         if !replica.hears_majority() || !self.trimming.may_offer() {
             return false;
         }
-        let (voters, full) = (|| replica.members().voters(), self.full());
-        let heard = || voters().filter(|voter| voter.node == self.me || replica.hears(&voter.node));
-        // Such a one helps no more than one that is away.
-        let is_out = |voter: &Member| {
-            let other = self.others.get(&voter.node).filter(|_| !planted!(JamUnseen));
-            other.is_some_and(|it| it.standing.hangs || it.copy.is_some_and(|copy| copy != voter.replica))
-        };
-        let able = heard().filter(|voter| !full.contains(&voter.node) && !is_out(voter));
-        heard().any(|voter| full.contains(&voter.node)) && 2 * able.count() <= voters().count()
+        let voters = || replica.members().voters();
+        let is_full = self.trimming.is_full() && voters().any(|voter| voter.node == self.me);
+        let able = voters().filter(|voter| self.takes_records(replica, voter));
+        (is_full || self.full_voters(replica).next().is_some()) && 2 * able.count() <= voters().count()
     }
 
     /// The same, or it is this copy that can write nothing: the others go on without it, and may compute no fold.
     pub(super) fn waits_for_snapshot(&self, replica: &Replica) -> bool {
-        let is_full = replica.hears_leader() && self.full().contains(&self.me);
+        let is_full = replica.hears_leader() && self.trimming.is_full();
         self.is_jammed(replica) || is_full && self.trimming.may_offer()
     }
 
@@ -62,7 +57,7 @@ impl Replicated {
     /// If this copy is full and has no leader: who has a snapshot that it would take, if it knew that its own records are committed.
     /// After a restart its disk does not say that of the last ones. The same if it leads full voters: they take only its snapshots.
     fn holders_ahead(&self, replica: &Replica) -> Vec<EntityId> {
-        let is_full = !replica.hears_leader() && self.full().contains(&self.me);
+        let is_full = !replica.hears_leader() && self.trimming.is_full();
         if !is_full && !self.may_know_less(replica) {
             return Vec::new();
         }

@@ -38,7 +38,7 @@ pub(super) struct Standing {
     told_hangs: bool,
     /// It has said that it cannot give this node its next record, and was told the same.
     pub starves: bool,
-    told_starved: bool,
+    pub told_starved: bool,
 }
 
 /// A node that should lead instead of this one.
@@ -283,7 +283,8 @@ impl Replicated {
 
     pub(super) fn steer(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        let rtt = self.standings(replica).filter_map(|it| it.rtt).max().unwrap_or_default();
+        let heard = replica.members().voters().filter(|voter| replica.hears(&voter.node));
+        let rtt = heard.filter_map(|it| self.others.get(&it.node)?.standing.rtt).max().unwrap_or_default();
         let (hangs, distance) = (hangs(now, replica), self.distance(now, replica));
         let better = self.better_leader(now, replica, distance);
         let exchange = self.relief(now, replica).map(Some).or_else(|| self.better_voters(now, replica));
@@ -325,10 +326,7 @@ impl Replicated {
             self.send(leader, &Message::Distance(distance));
         }
         let replica = if let Phase::Keeping(replica, _) = &self.phase { Some(replica) } else { None };
-        let is_led = replica.is_some_and(|it| it.hears_leader());
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
-            // Followers do not hear of each other's new copies.
-            other.copy.take_if(|_| is_led);
             let mut tell = |told: &mut bool, is_so, say: fn(bool) -> Message| {
                 if mem::replace(told, is_so) != is_so {
                     let message = say(is_so).bytes().into();
@@ -343,24 +341,6 @@ impl Replicated {
         }
     }
 
-    /// Whether so many other voters take no records that the rest is no majority.
-    pub(super) fn is_blocked(&self, replica: &Replica) -> bool {
-        let cannot_write = |node: &EntityId| match self.others.get(node).filter(|_| replica.hears(node)) {
-            Some(it) => it.standing.hangs || it.room.is_full() || it.standing.told_starved,
-            // The leader may hear one that a follower does not.
-            None => *node != self.me && replica.is_leader(),
-        };
-        let voters = || replica.members().voters();
-        let unable = voters().filter(|voter| cannot_write(&voter.node)).count();
-        unable > 0 && 2 * unable >= voters().count()
-    }
-
-    /// The other voters that it hears.
-    fn standings<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = &'a Standing> {
-        let heard = replica.members().voters().filter(|voter| replica.hears(&voter.node));
-        heard.filter_map(|voter| Some(&self.others.get(&voter.node)?.standing))
-    }
-
     /// The round trip within which a majority would answer this node. `None`: none would, its disk is not fit for it to lead, or it wants no vote yet.
     fn distance(&self, now: Instant, replica: &Replica) -> Option<Duration> {
         let wants_none = self.steering.is_on_trial && !replica.members().aim.contains(&(self.me, true));
@@ -368,7 +348,7 @@ impl Replicated {
         if wants_none || hangs(now, replica) || is_stuck || self.disk.is_full() {
             return None;
         }
-        let rtts = || self.standings(replica).filter(|it| !it.hangs).filter_map(|it| it.rtt);
+        let rtts = || replica.members().voters().filter_map(|it| self.answering(replica, it)?.standing.rtt);
         let reaches = |within: &Duration| rtts().filter(|rtt| rtt <= within).count() >= needed(replica);
         rtts().chain([Duration::ZERO]).filter(reaches).min()
     }
@@ -383,13 +363,13 @@ impl Replicated {
         let members = replica.members();
         let is_chosen = self.steering.elected == replica.term() || members.policy.preferred == Some(self.me);
         replica.can_lead().ok()?;
+        let answering = || members.voters().filter_map(|it| Some((self.answering(replica, it)?, it.node)));
+        let fit = || answering().filter_map(|(other, node)| Some((other.standing.distance?, node)));
         // It commits nothing, and those that hear it elect no other. It does not just give up: a full member needs a leader to make room.
-        if self.standings(replica).filter(|it| !it.hangs).count() < needed(replica) {
-            let fit = members.voters().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
-            return fit.min().map(|(_, node)| node);
+        if answering().count() < needed(replica) {
+            return fit().min().map(|(_, node)| node);
         }
-        let staying = || members.voters().filter(|voter| members.aim.contains(&(voter.node, true)));
-        let fit = || staying().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
+        let fit = || fit().filter(|(_, node)| members.aim.contains(&(*node, true)));
         // One that has trimmed what this copy cannot give lets the follower begin behind that.
         let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
         if let Some(position) = heard.clone().filter_map(|(_, it)| it.feed.starved_in(replica.term())).min() {

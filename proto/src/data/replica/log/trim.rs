@@ -70,6 +70,11 @@ impl Trimming {
         self.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * self.bytes)
     }
 
+    /// Whether this copy has no room, as it tells the others.
+    pub const fn is_full(&self) -> bool {
+        self.full_since.is_some()
+    }
+
     /// Whether a fold is open on this node.
     pub const fn has_open(&self) -> bool {
         !self.open.is_empty()

@@ -1,0 +1,42 @@
+//! Which voters a majority can count on, as this node sees them. What it shows, who should lead and whether the log is jammed all go by that.
+
+use super::{Other, Phase, Replicated, Told};
+use crate::replica::message::Message;
+use crate::replica::{Member, Replica};
+
+impl Replicated {
+    /// Tells those that keep the same log which copy this is. Frames say that, too, but followers send each other none.
+    pub(super) fn say_copy(&mut self) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+            if other.told_copy.replace(replica.copy()) != Some(replica.copy()) && !planted!(CopyUntold) {
+                let message = Message::Copy(replica.copy()).bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
+        }
+    }
+
+    /// The node of another voter, if that *answers*: it is heard, has the copy that votes, and its disk does not hang. Any other is as good as away.
+    pub(super) fn answering(&self, replica: &Replica, voter: &Member) -> Option<&Other> {
+        let other = self.others.get(&voter.node).filter(|_| replica.hears(&voter.node))?;
+        let is_there = !other.standing.hangs && other.copy.is_none_or(|copy| copy == voter.replica);
+        (is_there || planted!(JamUnseen)).then_some(other)
+    }
+
+    /// Whether a voter, which may be this node, would take the next record: it answers, has room, and can be given those before.
+    pub(super) fn takes_records(&self, replica: &Replica, voter: &Member) -> bool {
+        if voter.node == self.me {
+            return voter.replica == replica.copy() && !self.trimming.is_full();
+        }
+        self.answering(replica, voter).is_some_and(|it| !it.room.is_full() && !it.standing.told_starved)
+    }
+
+    /// Whether so many voters take no records that the rest is no majority.
+    pub(super) fn is_blocked(&self, replica: &Replica) -> bool {
+        // The leader may hear one that a follower does not.
+        let is_known = |it: &&Member| replica.is_leader() || it.node == self.me || replica.hears(&it.node);
+        let voters = || replica.members().voters();
+        let unable = voters().filter(is_known).filter(|voter| !self.takes_records(replica, voter)).count();
+        unable > 0 && 2 * unable >= voters().count()
+    }
+}
