@@ -79,3 +79,13 @@ fn a_campaign_counts_the_same_on_any_number_of_threads() {
     assert!(one.contains("reached") && one.contains("\n6 seeds from 0, 0 failed"), "{one}");
     assert_eq!(one, three);
 }
+
+#[test]
+fn a_swarm_counts_the_same_on_any_number_of_threads() {
+    let [one, three] = ["1", "3"].map(|jobs| {
+        let args = ["swarm", "--scenario", "pair", "--runs", "6", "--seconds", "2", "--jobs", jobs];
+        let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
+        String::from_utf8_lossy(&out.stdout).into_owned()
+    });
+    assert!(one == three && one.contains("\n6 runs of pair, 0 failed"), "{one}\n{three}");
+}

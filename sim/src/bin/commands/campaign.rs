@@ -1,19 +1,15 @@
 //! Many seeds of every scenario, and the proof that a seed is a run.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::thread;
 use std::time::Duration;
 
-use net_sim::marks::{self, Marks};
 use net_sim::plan::Kind;
-use net_sim::{Failure, Plan, World, scenario};
+use net_sim::{Plan, World, scenario};
 
 use super::live;
+use super::search::{Found, search};
 use super::workload::{self, Ciphers};
 
 /// Scenarios of a campaign: name, nodes, seeds for each thousand asked for.
@@ -45,10 +41,6 @@ const AMONG: u64 = 400;
 const OF_RUNBOOK: u64 = 48;
 /// From one seed of a scenario to the next: a prime, so that it comes to each one once.
 const STRIDE: u64 = 137;
-/// How far it is, is said so often.
-pub const PROGRESS: Duration = Duration::from_secs(30);
-/// Bytes of the stack of each thread: what a program's first one usually has, on which `world replay` runs.
-const STACK: usize = 8 << 20;
 
 fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> {
     let mut found = vec![None; names.len()];
@@ -106,36 +98,6 @@ fn schedule(only: &[&str], runs: u64, from: u64) -> Vec<(&'static str, u32, u64)
     all.into_iter().map(|(_, run)| run).collect()
 }
 
-/// What became of the plan with this index.
-enum News {
-    Began(usize),
-    Ended(usize, Result<u64, Failure>, Marks),
-}
-
-/// Lives the plans in their order, on so many threads. A run is the same on any of them.
-fn live_all(plans: Vec<Plan>, jobs: usize) -> Result<Receiver<News>, String> {
-    let (sender, receiver) = channel();
-    let (jobs, queue) = (jobs.min(plans.len()), Arc::new((plans, AtomicUsize::new(0))));
-    for _ in 0..jobs {
-        let (sender, queue) = (sender.clone(), queue.clone());
-        let work = move || loop {
-            let at = queue.1.fetch_add(1, Ordering::Relaxed);
-            let Some(plan) = queue.0.get(at).filter(|_| sender.send(News::Began(at)).is_ok()) else { return };
-            _ = sender.send(News::Ended(at, live(plan), marks::take()));
-        };
-        thread::Builder::new().stack_size(STACK).spawn(work).map_err(|e| format!("no thread begins: {e}"))?;
-    }
-    Ok(receiver)
-}
-
-fn report(plan: &Plan, failure: &Failure) -> Result<(), String> {
-    let (name, seed) = (&plan.scenario, plan.seed);
-    let file = format!("{name}-{seed}.plan");
-    let shorter = if plan.faults.is_empty() { "" } else { ", `world shrink` makes it shorter" };
-    println!("{name}, seed {seed} failed {}; `world replay {file}` tells more{shorter}", failure.brief());
-    std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))
-}
-
 /// `world campaign`: seeds of all scenarios, or of those that are named. A failure makes it fail, and so does a mark of theirs that was never
 /// reached; if none is named, also a kind of fault that never happened.
 pub fn run(args: &[String]) -> Result<ExitCode, String> {
@@ -151,51 +113,14 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     }
     let (runs, from) = (given[0].unwrap_or(1_000), given[1].unwrap_or(0));
     let (time, faults) = (Duration::from_secs(given[2].unwrap_or(20)), given[3].unwrap_or(40) as u32);
-    let jobs =
-        given[5].map_or_else(|| thread::available_parallelism().map_or(1, usize::from), |n| n as usize);
-    let plans = schedule(&only, runs, from).into_iter();
-    let plans = plans.map(|(name, nodes, seed)| (seed, scenario::swarm(name, nodes, time).at_most(faults)));
-    let plans = Vec::from_iter(plans.map(|(seed, swarm)| Plan::random(seed, &swarm)));
-    let simulated: f64 = plans.iter().map(|plan| f64::from(plan.nodes) * plan.time.as_secs_f64()).sum();
-    // Panics are failures of their seeds, and said with them.
-    std::panic::set_hook(Box::new(|_| {}));
-    // The wall clock only measures the simulator; nothing in the world sees it.
-    #[allow(clippy::disallowed_methods)]
-    let begin = std::time::Instant::now();
-    let news = live_all(plans.clone(), jobs)?;
-    let (mut marks, mut under_way) = (Marks::default(), BTreeMap::new());
-    let (mut failed, mut tried, mut told) = (0, 0, Duration::ZERO);
-    while tried < plans.len() {
-        match news.recv_timeout((told + PROGRESS).saturating_sub(begin.elapsed())) {
-            Ok(News::Began(at)) => _ = under_way.insert(at, begin.elapsed()),
-            Ok(News::Ended(at, outcome, its)) => {
-                under_way.remove(&at);
-                marks.add(its);
-                tried += 1;
-                if let Err(failure) = outcome {
-                    failed += 1;
-                    report(&plans[at], &failure)?;
-                    if given[4].is_some_and(|most| failed >= most) {
-                        println!("stopped after {tried} seeds and {} s", begin.elapsed().as_secs());
-                        return Ok(ExitCode::FAILURE);
-                    }
-                }
-            }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => {
-                return Err("the threads of the campaign have ended".into());
-            }
-        }
-        if begin.elapsed() >= told + PROGRESS {
-            told = begin.elapsed();
-            eprintln!("{tried} of {} seeds in {} s, {failed} failed", plans.len(), told.as_secs());
-            for (at, since) in under_way.iter().filter(|(_, since)| **since + PROGRESS <= told) {
-                let (Plan { scenario, seed, .. }, time) = (&plans[*at], (told - *since).as_secs());
-                eprintln!("{scenario}, seed {seed} has run for {time} s");
-            }
-        }
-    }
-    println!("{}", marks.table());
+    let seeds = schedule(&only, runs, from);
+    let count = seeds.len();
+    let plan = move |at: usize| {
+        let (name, nodes, seed) = seeds[at];
+        Plan::random(seed, &scenario::swarm(name, nodes, time).at_most(faults))
+    };
+    let Some(found) = search(count, plan, given[5], given[4])? else { return Ok(ExitCode::FAILURE) };
+    let Found { marks, failed, simulated, took } = found;
     let mut missing = Vec::new();
     if runs >= ENOUGH {
         let names = if only.is_empty() { &known[..] } else { &only[..] };
@@ -211,9 +136,9 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     }
     missing.iter().for_each(|what| println!("never reached: {what}"));
     println!(
-        "{tried} seeds from {from}, {failed} failed; {:.1} node-hours of plans in {:.0} s",
-        simulated / 3_600.0,
-        begin.elapsed().as_secs_f64()
+        "{count} seeds from {from}, {failed} failed; {:.1} node-hours of plans in {:.0} s",
+        simulated.as_secs_f64() / 3_600.0,
+        took.as_secs_f64()
     );
     Ok(if failed == 0 && missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -4,6 +4,7 @@
 mod bench;
 mod campaign;
 mod exhaust;
+mod search;
 pub mod workload;
 
 use std::cell::RefCell;
@@ -14,12 +15,13 @@ use std::time::Duration;
 use net_sim::artefact::{Record, timeline};
 use net_sim::plan::Kind;
 use net_sim::shrink::shrink;
-use net_sim::{Failure, Plan, check, marks, scenario};
+use net_sim::{Failure, Plan, check, scenario};
+use search::{Found, PROGRESS, search};
 
 pub const USAGE: &str = "       world bench [CASE..] [--seconds N] [--runs N] [--seed N] [--ciphers null|portable|ring] [--json]
        world campaign [SCENARIO..] [--runs N] [--from SEED] [--seconds N] [--faults N] [--failures N] [--jobs N]
        world traces [--seeds N] [--from SEED]
-       world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N]
+       world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N] [--jobs N]
        world replay FILE [TIMELINE]     (writes what happened to TIMELINE, as text)
        world shrink [FILE]     (without a file: 500 faults among 50 nodes, of which two make it fail)
        world planted [--bug NAME,..] [--runs N] [--seconds N]      (built with --features planted)
@@ -54,11 +56,20 @@ struct Options {
     nodes: u32,
     seconds: u64,
     faults: u32,
+    jobs: Option<u64>,
 }
 
 fn options(args: &[String]) -> Result<Options, String> {
-    let mut o =
-        Options { scenario: "mesh".into(), bug: None, runs: 100, from: 0, nodes: 8, seconds: 20, faults: 40 };
+    let mut o = Options {
+        scenario: "mesh".into(),
+        bug: None,
+        runs: 100,
+        from: 0,
+        nodes: 8,
+        seconds: 20,
+        faults: 40,
+        jobs: None,
+    };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         let value = args.next().ok_or_else(|| format!("{arg} needs a value"))?;
@@ -71,11 +82,12 @@ fn options(args: &[String]) -> Result<Options, String> {
             "--nodes" => o.nodes = number()? as u32,
             "--seconds" => o.seconds = number()?,
             "--faults" => o.faults = number()? as u32,
+            "--jobs" => o.jobs = Some(number()?),
             _ => return Err(format!("unknown option {arg}")),
         }
     }
-    if o.runs == 0 {
-        return Err("with --runs 0 nothing would be tried".into());
+    if o.runs == 0 || o.jobs == Some(0) {
+        return Err(format!("with --{} 0 nothing would be tried", if o.runs == 0 { "runs" } else { "jobs" }));
     }
     if scenario::named(&o.scenario).is_none() {
         let known: Vec<&str> = scenario::ALL.iter().map(|(name, _)| *name).collect();
@@ -100,22 +112,10 @@ fn swarm(args: &[String]) -> Result<ExitCode, String> {
         return Err("a swarm plants no bug: `world planted --bug NAME` does".into());
     }
     let template = scenario::swarm(&o.scenario, o.nodes, Duration::from_secs(o.seconds)).at_most(o.faults);
-    let mut failed = 0;
-    for seed in o.from..o.from + o.runs {
-        let plan = Plan::random(seed, &template);
-        if let Err(failure) = live(&plan) {
-            failed += 1;
-            let file = format!("{}-{seed}.plan", o.scenario);
-            println!("seed {seed} failed {}; its plan is in {file}: world shrink {file}", failure.brief());
-            std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))?;
-        }
-        let done = seed + 1 - o.from;
-        if done.is_multiple_of(o.runs.div_ceil(10).max(1)) {
-            eprintln!("{done} of {} runs, {failed} failed", o.runs);
-        }
-    }
-    let marks = marks::take();
-    println!("{}", marks.table());
+    let plan = move |at: usize| Plan::random(o.from + at as u64, &template);
+    let Some(Found { marks, failed, .. }) = search(o.runs as usize, plan, o.jobs, None)? else {
+        return Ok(ExitCode::FAILURE);
+    };
     let met =
         Kind::ALL.concat().into_iter().filter(|k| marks.faults.keys().any(|(kind, _)| kind == k)).count();
     println!("{} runs of {}, {failed} failed, {met} kinds of faults", o.runs, o.scenario);
@@ -172,7 +172,7 @@ fn smaller(args: &[String]) -> Result<ExitCode, String> {
     let (mut runs, mut told) = (0, Duration::ZERO);
     let run = |smaller: &Plan| {
         runs += 1;
-        if start.elapsed() >= told + campaign::PROGRESS {
+        if start.elapsed() >= told + PROGRESS {
             told = start.elapsed();
             let (faults, nodes) = (smaller.faults.len(), smaller.nodes);
             eprintln!("{runs} runs in {} s; it tries {faults} faults among {nodes} nodes", told.as_secs());

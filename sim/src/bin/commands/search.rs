@@ -1,0 +1,118 @@
+//! Many plans on all processors: what `world campaign` and `world swarm` have in common.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread;
+use std::time::Duration;
+
+use net_sim::marks::{self, Marks};
+use net_sim::{Failure, Plan};
+
+use super::live;
+
+/// How far it is, is said so often.
+pub const PROGRESS: Duration = Duration::from_secs(30);
+/// Bytes of the stack of each thread: what a program's first one usually has, on which `world replay` runs.
+const STACK: usize = 8 << 20;
+
+/// What all plans of a search come to.
+#[derive(Default)]
+pub struct Found {
+    pub marks: Marks,
+    pub failed: u64,
+    /// The time of all nodes in all plans, and that of the search by the wall clock.
+    pub simulated: Duration,
+    pub took: Duration,
+}
+
+/// What became of the plan with this index.
+enum News {
+    Began(usize, Plan),
+    Ended(usize, Result<u64, Failure>, Marks),
+}
+
+/// Lives so many plans in their order, on so many threads. A run is the same on any of them.
+fn live_all(
+    count: usize,
+    plan: impl Fn(usize) -> Plan + Send + Sync + 'static,
+    jobs: usize,
+) -> Result<Receiver<News>, String> {
+    let (sender, receiver) = channel();
+    let queue = Arc::new((plan, AtomicUsize::new(0)));
+    for _ in 0..jobs.min(count) {
+        let (sender, queue) = (sender.clone(), queue.clone());
+        let work = move || {
+            while let Some(at) = Some(queue.1.fetch_add(1, Ordering::Relaxed)).filter(|at| *at < count) {
+                let plan = queue.0(at);
+                let Ok(()) = sender.send(News::Began(at, plan.clone())) else { return };
+                _ = sender.send(News::Ended(at, live(&plan), marks::take()));
+            }
+        };
+        thread::Builder::new().stack_size(STACK).spawn(work).map_err(|e| format!("no thread begins: {e}"))?;
+    }
+    Ok(receiver)
+}
+
+fn report(plan: &Plan, failure: &Failure) -> Result<(), String> {
+    let (name, seed) = (&plan.scenario, plan.seed);
+    let file = format!("{name}-{seed}.plan");
+    let shorter = if plan.faults.is_empty() { "" } else { ", `world shrink` makes it shorter" };
+    println!("{name}, seed {seed} failed {}; `world replay {file}` tells more{shorter}", failure.brief());
+    std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))
+}
+
+/// Lives the plans with the indexes below `count` on so many threads, or on all processors. It prints its progress, each failure, and in the
+/// end the marks. `None`: it has stopped early, as the `most` have failed.
+pub fn search(
+    count: usize,
+    plan: impl Fn(usize) -> Plan + Send + Sync + 'static,
+    jobs: Option<u64>,
+    most: Option<u64>,
+) -> Result<Option<Found>, String> {
+    let jobs = jobs.map_or_else(|| thread::available_parallelism().map_or(1, usize::from), |n| n as usize);
+    // Panics are failures of their seeds, and said with them.
+    std::panic::set_hook(Box::new(|_| {}));
+    // The wall clock only measures the simulator; nothing in the world sees it.
+    #[allow(clippy::disallowed_methods)]
+    let begin = std::time::Instant::now();
+    let news = live_all(count, plan, jobs)?;
+    let (mut found, mut under_way) = (Found::default(), BTreeMap::new());
+    let (mut tried, mut told) = (0, Duration::ZERO);
+    while tried < count {
+        match news.recv_timeout((told + PROGRESS).saturating_sub(begin.elapsed())) {
+            Ok(News::Began(at, plan)) => _ = under_way.insert(at, (plan, begin.elapsed())),
+            Ok(News::Ended(at, outcome, marks)) => {
+                let (plan, _) = under_way.remove(&at).expect("its thread has said that it begins");
+                found.marks.add(marks);
+                found.simulated += plan.time * plan.nodes;
+                tried += 1;
+                if let Err(failure) = outcome {
+                    found.failed += 1;
+                    report(&plan, &failure)?;
+                    if most.is_some_and(|most| found.failed >= most) {
+                        println!("stopped after {tried} seeds and {} s", begin.elapsed().as_secs());
+                        return Ok(None);
+                    }
+                }
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return Err("the threads of the search have ended".into()),
+        }
+        if begin.elapsed() >= told + PROGRESS {
+            told = begin.elapsed();
+            eprintln!("{tried} of {count} seeds in {} s, {} failed", told.as_secs(), found.failed);
+            for (plan, since) in under_way.values().filter(|(_, since)| *since + PROGRESS <= told) {
+                eprintln!(
+                    "{}, seed {} has run for {} s",
+                    plan.scenario,
+                    plan.seed,
+                    (told - *since).as_secs()
+                );
+            }
+        }
+    }
+    println!("{}", found.marks.table());
+    Ok(Some(Found { took: begin.elapsed(), ..found }))
+}
