@@ -7,6 +7,7 @@ use net_proto::codec::{Reader, Wire};
 use net_proto::identity::EntityId;
 use net_proto::path::Nick;
 use net_proto::recovery::{AckView, FRAME_ACK as ACK, FRAME_ACK_ECN as ACK_ECN};
+use net_proto::replica;
 use net_proto::session::aead::TAG;
 use net_proto::session::{DATA, HEADER};
 use net_proto::statement::Statement;
@@ -17,6 +18,20 @@ const VERSION: u8 = 1;
 const RELAY: u8 = 0x20;
 /// From here on the types of frames that have a length and nothing else.
 const EXTENSION: u8 = 0x40;
+/// Longer datagrams are not searched for frames of Raft: they carry records, and few of them a vote.
+const SHORT: usize = 256;
+/// Bytes of the type, log, copy and term of such a frame (`docs/protocol/replica.md`).
+const RAFT_HEAD: usize = 25;
+
+/// What may be a vote, a call for votes or an ACK of a replicated log in a datagram: the type, two random numbers and a small one. Other
+/// bytes that look so name no copy.
+pub(crate) fn raft_frames(data: &[u8]) -> impl Iterator<Item = replica::Frame> {
+    let data = if data.len() <= SHORT { data } else { &[] };
+    let heads =
+        data.windows(RAFT_HEAD).enumerate().filter(|(_, it)| matches!(it, [2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]));
+    let frames = heads.filter_map(|(start, _)| replica::Frame::decode(&mut Reader::new(&data[start..])).ok());
+    frames.filter(|it| it.log.min(it.replica) > u32::MAX.into() && it.term > 0)
+}
 
 /// What frames have behind their type: numbers (n), so many bytes (1 to 8), or a length and what a stream carries (b). Those of
 /// `docs/protocol/session.md` and `streams.md`; behind any other one nothing is read.

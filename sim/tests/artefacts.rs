@@ -87,6 +87,17 @@ fn a_timeline_shows_lanes_datagrams_and_faults() {
     assert!(html.len() < 4 << 20, "{} bytes", html.len());
 }
 
+#[test]
+fn a_timeline_shows_the_votes_and_acks_of_a_replicated_log() {
+    // One of the drills, in which a voter comes back empty.
+    let (record, outcome) = recorded_run(&Plan::quiet("rush", 44, 6, Duration::from_secs(1)));
+    let text = timeline::text(&record, &timeline::Options::default());
+    assert_eq!(outcome, None);
+    for said in ["Vote { is_asking: true", "Grant { is_asking: false }", "Ack { durable: "] {
+        assert!(text.contains(&format!("; term 2 {said}")), "{said}");
+    }
+}
+
 fn world(seed: u64, change: Option<u64>) -> World {
     let mut world = World::new(Sim::new(seed).config().link(LinkConfig::default().with_loss(10_000)));
     world.spawn(Station::sender([Flow::reliable(1, 1, 2_000, 500)]));

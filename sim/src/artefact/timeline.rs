@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::{Entry, Item, Record, datagram_kind};
+use crate::plain::raft_frames;
 use crate::plan::show;
 
 /// Rows of the picture; a longer run shows its end.
@@ -61,7 +62,7 @@ const fn node_of(item: &Item) -> Option<u32> {
     }
 }
 
-/// The run as text, a line for each thing that happened.
+/// The run as text, a line for each thing that happened. Where ciphers hide nothing, it has the votes and ACKs of replicated logs.
 pub fn text(record: &Record, options: &Options) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}", options.title);
@@ -79,7 +80,9 @@ pub fn text(record: &Record, options: &Options) -> String {
             Item::Sent { node, id, src, dst, data, .. } => {
                 left.insert(*id, (*node, *at));
                 let (kind, len) = (datagram_kind(data), data.len());
-                writeln!(out, "node {node:<4} sends #{id} {kind} {len} B from {src} to {dst}")
+                let said = raft_frames(data).map(|it| format!("; term {} {:?}", it.term, it.say));
+                let said = String::from_iter(said);
+                writeln!(out, "node {node:<4} sends #{id} {kind} {len} B from {src} to {dst}{said}")
             }
             Item::Arrived { node, id, len } => match left.get(id) {
                 Some((from, since)) => {

@@ -7,10 +7,10 @@ use net_proto::time::Duration;
 
 use super::disks::term_at;
 use super::marks::COMPARED;
-use super::promises::frames;
 use super::truth::Truth;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
+use crate::plain::raft_frames;
 use crate::sometimes;
 
 /// So many ACKs of a copy in a term are compared. Records that the leader does not have come before those that it sends.
@@ -58,7 +58,7 @@ impl Checker for Acks {
     fn see(&mut self, _at: Duration, seen: &Seen<'_>) -> Result<(), Broken> {
         let Seen::Sent { node, data, .. } = seen else { return Ok(()) };
         self.log = self.log.or_else(|| self.truth.log());
-        for Frame { log, replica, term, say } in frames(data) {
+        for Frame { log, replica, term, say } in raft_frames(data) {
             if let Say::Ack { durable } = say
                 && self.log == Some(log)
                 && self.has_another(replica, term, durable)

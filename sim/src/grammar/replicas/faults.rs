@@ -92,7 +92,7 @@ fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
         // Until the others have removed what it lacks.
         let what = if rng.chance(700_000) || work.is_impatient { alone() } else { What::Crash(node) };
         let (mut all, back) = (vec![Fault::new(at, ms(4_000), what)], at + ms(4_000));
-        if work.bears_damaged_snapshots() && work.seed / 5 % 4 == 2 {
+        if work.meets_damaged_snapshots() {
             // Then it meets one who finds its snapshots damaged, and all others are away.
             let damaged = (node + 1) % 3;
             let others = (0..work.nodes).filter(|it| ![node, damaged].contains(it));

@@ -35,6 +35,7 @@ pub fn features(seed: u64, nodes: u32) -> Vec<String> {
         ("ruins", work.has_ruins()),
         ("annex", work.has_annex()),
         ("recovery", work.recovers().is_some()),
+        ("damaged snapshots of a database", work.meets_damaged_snapshots() && work.is_stacked),
         ("scarce snapshots", work.ends_scarce()),
     ];
     let flags =

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use net_proto::codec::{Reader, Wire};
 use net_proto::replica::{Frame, Say};
 use net_proto::time::Duration;
 
@@ -16,25 +15,12 @@ use super::marks::{ACKNOWLEDGED, VOTED};
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
+use crate::plain::raft_frames;
 use crate::sometimes;
 use crate::world::{Disks, World};
 
-/// Longer datagrams are not searched: they carry records, and few of them a vote.
-const SHORT: usize = 256;
-/// Bytes of a frame's type, log, copy and term.
-const HEAD: usize = 25;
 /// Between two looks at the snapshots of a machine, at least.
 const LOOK: Duration = ms(2);
-
-/// What may be a vote, a call for votes or an ACK in a datagram: the type, two random numbers and a small one. Other bytes that look so
-/// name no copy.
-pub(super) fn frames(data: &[u8]) -> impl Iterator<Item = Frame> {
-    let data = if data.len() <= SHORT { data } else { &[] };
-    let heads =
-        data.windows(HEAD).enumerate().filter(|(_, it)| matches!(it, [2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]));
-    let frames = heads.filter_map(|(start, _)| Frame::decode(&mut Reader::new(&data[start..])).ok());
-    frames.filter(|it| it.log.min(it.replica) > u32::MAX.into() && it.term > 0)
-}
 
 /// From now on the run fails at a promise that a loss of power would break.
 pub(in crate::grammar) fn watch(world: &mut World) {
@@ -116,7 +102,7 @@ impl Promises {
     }
 
     fn sent(&mut self, now: Duration, node: u32, data: &[u8]) -> Verdict {
-        for Frame { replica, term, say, .. } in frames(data) {
+        for Frame { replica, term, say, .. } in raft_frames(data) {
             match say {
                 Say::Vote { is_asking: false, .. } => self.voted(node, (replica, term), true)?,
                 Say::Grant { is_asking: false } => self.voted(node, (replica, term), false)?,

@@ -85,6 +85,8 @@ pub(super) struct Member {
     /// What went wrong last.
     pub error: Option<String>,
     pub life: Life,
+    /// While it has another log open, before that of the run: the name, and how that stands.
+    pub prelude: Option<(&'static str, Status)>,
     // All that follows is of the present opening.
     pub status: Status,
     /// The last position that it has read, and the one that its state goes through.
@@ -807,13 +809,17 @@ impl fmt::Display for Truth {
         let node = |id: EntityId| book.ids.iter().position(|other| *other == id).unwrap_or(usize::MAX);
         for (number, member) in book.members.iter().enumerate() {
             let Member { disk, openings, error, status, read, folded, life, is_done, .. } = member;
+            let (log, status) = match &member.prelude {
+                Some((name, status)) => (format!(", in the log {name}"), status),
+                None => (String::new(), status),
+            };
             let (term, leader) = (status.term, status.leader.map(node));
             let voters: Vec<_> = status.voters().map(node).collect();
             let heard: Vec<_> =
                 status.members.iter().filter(|it| it.is_heard).map(|it| node(it.node)).collect();
             writeln!(
                 f,
-                "node {number}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
+                "node {number}{log}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
                  hears {heard:?}, read {read}, folded {folded}, {life:?}, done {is_done}, last error {error:?}"
             )?;
         }

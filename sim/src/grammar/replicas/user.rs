@@ -180,6 +180,7 @@ impl User {
             self.keeps_other(&mesh).await;
             self.keeps_ledger(&mesh).await;
             self.keeps_annex(&mesh).await;
+            self.truth.of(self.node, |it| it.prelude = None);
             rt::sleep(LOOK).await;
         }
         loop {

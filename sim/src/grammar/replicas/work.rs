@@ -372,6 +372,11 @@ impl Work {
         matches!(self.seed % 20, 2 | 17) && self.bears_damaged_snapshots() && self.recovers().is_none()
     }
 
+    /// Whether a member that was away [meets one](super::faults) whose snapshots are damaged; also those of a database and a channel.
+    pub const fn meets_damaged_snapshots(&self) -> bool {
+        self.bears_damaged_snapshots() && (self.seed % 20 == 12 || self.seed % 60 == 27)
+    }
+
     /// Whether a damaged snapshot is sure to be whole on another member.
     pub const fn bears_damaged_snapshots(&self) -> bool {
         self.least >= 3 && self.trims

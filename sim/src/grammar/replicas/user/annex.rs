@@ -20,6 +20,7 @@ impl User {
         };
         let mut used = None;
         while asked().is_some() {
+            self.truth.of(self.node, |it| it.prelude = Some((ANNEX, log.status())));
             if let Some(chore) = self.truth.of(self.node, |it| it.annex.chore) {
                 if let Err(error) = self.does(mesh, &log, &mut used, chore).await {
                     self.fails(format!("{chore:?}: {error}"));

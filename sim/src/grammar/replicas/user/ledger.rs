@@ -103,6 +103,7 @@ impl User {
         self.truth.of(self.node, |it| it.ledger.is_open = true);
         let mut folds = Folds::default();
         while asked().is_some() {
+            self.truth.of(self.node, |it| it.prelude = Some((LEDGER, log.status())));
             for record in self.truth.of(self.node, |it| take(&mut it.ledger.appends)) {
                 drop(rt::spawn(self.clone().enters(log.clone(), record)));
             }

@@ -21,6 +21,7 @@ impl User {
         };
         self.truth.of(self.node, |it| it.other = log.status().log);
         while asked().is_some() {
+            self.truth.of(self.node, |it| it.prelude = Some((OTHER, log.status())));
             rt::sleep(LOOK).await;
         }
         log.close().await;
