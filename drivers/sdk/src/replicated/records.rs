@@ -1,12 +1,15 @@
 //! A member reads and appends for somebody who is none. `docs/protocol/replica.md` has the calls.
 
+use std::fmt;
 use std::time::Duration;
 
 use net_proto::authority::Right;
 use net_proto::exchange::BlobId;
+use net_proto::log::MAX_RUN;
 use net_proto::time::{Instant, nanos};
 use net_shell::log::Group;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{RemoteLog, ReplicatedLog, pause};
 use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, Tail, are_no_events};
@@ -33,11 +36,32 @@ pub(super) enum Asked {
     Latest,
     /// From this position on, about so many bytes.
     Read(u64, usize),
-    Append(Vec<Vec<u8>>),
+    Append(#[serde(deserialize_with = "few")] Vec<Vec<u8>>),
     Name,
-    Once(AppendName, Vec<Vec<u8>>),
+    Once(AppendName, #[serde(deserialize_with = "few")] Vec<Vec<u8>>),
     /// Of this fold, from this byte on, at most so many.
     Snapshot(String, u64, usize),
+}
+
+/// No more records than it takes to refuse them. Empty ones need eight times the memory of their text, and anybody can send a request.
+fn few<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Vec<u8>>, D::Error> {
+    struct Few;
+    impl<'de> Visitor<'de> for Few {
+        type Value = Vec<Vec<u8>>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list of records")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<Self::Value, A::Error> {
+            let mut records = Vec::new();
+            while let Some(record) = all.next_element()? {
+                records.extend((records.len() <= MAX_RUN as usize).then_some(record));
+            }
+            Ok(records)
+        }
+    }
+    from.deserialize_seq(Few)
 }
 
 impl Asked {
@@ -207,6 +231,20 @@ async fn read(mut tail: Tail, group: &Group, most: usize, all: &mut Vec<Told>) -
         };
         if bytes >= most || group.log().is_none_or(|log| next > log.last()) {
             return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_too_many_records_a_request_keeps_only_enough_to_be_refused() {
+        let most = MAX_RUN as usize;
+        for (sent, kept) in [(0, 0), (most, most), (2 * most, most + 1)] {
+            let text = serde_json::to_vec(&Asked::Append(vec![Vec::new(); sent])).expect("it has no maps");
+            assert!(matches!(serde_json::from_slice(&text), Ok(Asked::Append(it)) if it.len() == kept));
         }
     }
 }
