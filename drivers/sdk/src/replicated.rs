@@ -160,7 +160,8 @@ impl ReplicatedLogBuilder {
     }
 
     /// After so long without a sign of life from the leader another one is elected; 1.45 s unless set, so that it may be busy for a second,
-    /// and never less than 100 ms or four round trips. Of all logs that two nodes share the shortest time counts.
+    /// and never less than 100 ms or four round trips. Of all logs that two nodes share the shortest time counts. A connection that ends has the same
+    /// effect, so more than the node's `give_up_after`, 30 s unless set, is of no use.
     ///
     /// If the leader's machine answers that its socket is gone, as after it was killed, nodes on Linux wait up to a second less, down to 450 ms.
     pub fn silence(mut self, time: Duration) -> Self {

@@ -214,6 +214,7 @@ bugs! {
     JamUnseen: "a voter whose disk hangs counts as one that could end a jam",
     CopyUntold: "members do not tell each other which copies they have",
     GoneAtOnce: "a voter that has had the wrong folder loses its vote though the others cannot write",
+    EachFileNoted: "each file that is removed takes a commit, and no ACK leaves meanwhile",
     ArchiveUnmissed: "voters are changed without a word though only a former one has the old records",
     UnmadeIgnored: "a new voter lacks no snapshot as long as nobody has made it",
     OneDiskTrusted: "a new state opens as soon as its own member has a snapshot of the records that all have removed",

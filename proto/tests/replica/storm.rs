@@ -293,6 +293,7 @@ impl World {
                     node.view.trim(upto);
                     node.synced.trim(upto);
                     self.feed(one, In::Trimmed(upto));
+                    self.feed(one, In::Swept);
                 }
             }
             _ => {

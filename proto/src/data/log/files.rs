@@ -820,23 +820,24 @@ impl Files {
         }
     }
 
-    /// Removes the oldest file if the log is too large, or it was released, and nobody needs it.
     fn trim(&mut self) {
         // One at a time, so that a crash leaves no gap.
-        if self.removing.is_some() || !self.may_remove {
-            return;
-        }
-        let Some(end) = self.oldest_ends() else { return };
-        if !self.has_too_much() && end > self.released || end > self.protected {
-            return;
-        }
-        // A hold that moved on counts when that is durable, a new one at once.
-        let hold = [self.held, self.hold()].into_iter().flatten().min();
-        if hold.is_none_or(|hold| hold >= end) || planted!(LogHoldIgnored) {
+        if self.removing.is_none() && self.is_oldest_due() {
             let file = self.files.remove(0);
             self.ask(What::Remove, StoreOp::Remove { file: file.name.to_string() });
             self.removing = Some(file);
         }
+    }
+
+    /// Whether the oldest file is the next to be removed: the log is too large, or it was released, and nobody needs it.
+    pub fn is_oldest_due(&self) -> bool {
+        let Some(end) = self.oldest_ends().filter(|_| self.may_remove) else { return false };
+        if !self.has_too_much() && end > self.released || end > self.protected {
+            return false;
+        }
+        // A hold that moved on counts when that is durable, a new one at once.
+        let hold = [self.held, self.hold()].into_iter().flatten().min();
+        hold.is_none_or(|hold| hold >= end) || planted!(LogHoldIgnored)
     }
 
     /// The position behind the records of the oldest file, unless that has to stay. The newest whose first commit is whole does: it says

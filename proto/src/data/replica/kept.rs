@@ -7,8 +7,10 @@ use crate::identity::EntityId;
 
 /// Most nodes that keep one log.
 pub const MAX_MEMBERS: usize = 16;
-/// Most of them that vote.
+/// Most of them that vote; one more while they change.
 pub const MAX_VOTERS: usize = 7;
+/// Most nodes in a list while it changes.
+pub(super) const MAX_LISTED: usize = 2 * MAX_MEMBERS;
 /// Terms of which a replica knows where they end. Those of more are forgotten, the oldest first.
 const MAX_TERMS: usize = 2_048;
 /// Ends of terms that a leader is told to find out where a log leaves its own.
@@ -254,9 +256,9 @@ fn role(r: &mut Reader<'_>, last: u8) -> Result<u8, DecodeError> {
     }
 }
 
-/// How many follow. A list may have twice as many members as are allowed while it changes.
+/// How many follow.
 fn count(byte: u8) -> Result<usize, DecodeError> {
-    let (value, limit) = (usize::from(byte), 2 * MAX_MEMBERS);
+    let (value, limit) = (usize::from(byte), MAX_LISTED);
     if value > limit {
         return Err(DecodeError::TooLarge { what: "members", value: value as u64, limit: limit as u64 });
     }

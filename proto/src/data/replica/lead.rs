@@ -3,8 +3,8 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::kept::{Member, Members, Place, Policy};
-use super::{MAX_MEMBERS, Out, Pace, Refused, Replica, Say, wire};
+use super::kept::{MAX_LISTED, Member, Members, Place, Policy};
+use super::{MAX_MEMBERS, MAX_VOTERS, Out, Pace, Refused, Replica, Say, wire};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::{Duration, Instant};
@@ -482,16 +482,20 @@ impl Replica {
             |node: &EntityId| progress(node).is_some_and(|now| now.rounds.are_over(self.listed()));
         let is_there = |node: &EntityId| *node == self.me || self.hears(node) && has_caught_up(node);
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
-        let mut missing = aim.iter().filter(|(node, _)| is_missing(node));
+        let mut missing = aim.iter().filter(|(node, _)| is_missing(node) && list.len() < MAX_LISTED);
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));
         let is_complete = self.members().has_all_voters();
+        // Else those of all aims that were never reached would pile up.
+        let are_too_many = self.members().voters().count() > MAX_VOTERS;
         let is_ready = |member: &Member| {
             !member.votes
+                && !are_too_many
                 && (wanted(&member.node) == Some(true) || member.is_heir && !is_complete)
                 && is_there(&member.node)
         };
-        // Others go when all that are to vote do; learners also before the list gets too long to be read.
+        // Others go when all that are to vote do, or to make room for those.
         let is_surplus = |member: &Member| match wanted(&member.node) {
+            None | Some(false) if member.votes && are_too_many => true,
             None => is_complete || !member.votes && list.len() > MAX_MEMBERS,
             Some(votes) => is_complete && (member.votes || member.is_heir) && !votes,
         };
@@ -518,7 +522,10 @@ impl Replica {
             let member = next.get_mut(index)?;
             (member.votes, member.is_heir) = (true, false);
         } else {
-            let index = list.iter().position(|member| is_surplus(member) && may_go(member))?;
+            let surplus = list.iter().enumerate().filter(|(_, member)| is_surplus(member) && may_go(member));
+            // The rest may have to do for long, so those go first that are of least use.
+            let worth = |it: &Member| (!is_complete).then(|| (is_there(&it.node), it.node == self.me));
+            let (index, _) = surplus.min_by_key(|(_, member)| worth(member))?;
             if wanted(&list.get(index)?.node).is_some() {
                 let member = next.get_mut(index)?;
                 (member.votes, member.is_heir) = (false, false);

@@ -97,6 +97,8 @@ pub enum In {
     },
     /// The log removed the records up to this position. Only committed ones.
     Trimmed(u64),
+    /// It removes no more for now, so it is time to write where it begins. Once for many files: those writes take room, too.
+    Swept,
     /// Whether the copy is being recovered. Meanwhile it votes, but does not stand.
     Unfit(bool),
 }
@@ -196,7 +198,7 @@ struct Writing {
     /// Up to here the log is durable afterwards.
     end: u64,
     since: Instant,
-    /// It has a new [`Kept`].
+    /// It has a [`Kept`] with more news than where the log begins.
     is_kept: bool,
 }
 
@@ -210,6 +212,8 @@ pub struct Replica {
     kept: Kept,
     /// Since it was written.
     is_changed: bool,
+    /// The same for its base. That is no promise, so nothing waits for it.
+    is_trimmed: bool,
     role: Role,
     leader: Option<EntityId>,
     /// The copies that would vote for this one, while it asks.
@@ -255,6 +259,7 @@ impl Replica {
             log,
             me,
             is_changed: false,
+            is_trimmed: false,
             role: Role::Follower,
             leader: None,
             grants: Vec::new(),
@@ -338,7 +343,7 @@ impl Replica {
         2 * heard.count() > self.members().voters().count()
     }
 
-    /// Whether nothing of [`Kept`] waits for the disk.
+    /// Whether no promise in [`Kept`] waits for the disk.
     fn is_kept(&self) -> bool {
         planted!(GrantUnsynced) || !self.writes.iter().any(|write| write.is_kept)
     }
@@ -388,9 +393,12 @@ impl Replica {
             In::Unfit(is_unfit) => self.is_unfit = is_unfit,
             In::Trimmed(upto) => {
                 if upto <= self.committed {
-                    self.is_changed |= self.kept.outline.trim(upto);
+                    self.is_trimmed |= self.kept.outline.trim(upto);
+                    self.is_changed |= self.is_trimmed && planted!(EachFileNoted);
                 }
             }
+            In::Swept if self.is_trimmed => self.write_kept(now, out),
+            In::Swept => {}
         }
         self.settle(now, out);
     }
@@ -516,15 +524,20 @@ impl Replica {
     /// Writes what must not be forgotten, if that changed.
     fn keep(&mut self, now: Instant, out: &mut Vec<Out>) {
         if self.is_changed {
-            let after = self.last().position;
-            self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept: None }, out);
+            self.write_kept(now, out);
         }
     }
 
+    fn write_kept(&mut self, now: Instant, out: &mut Vec<Out>) {
+        let (after, kept) = (self.last().position, Some(self.kept.clone()));
+        self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept }, out);
+    }
+
     fn write(&mut self, now: Instant, write: Write, out: &mut Vec<Out>) {
-        let kept = mem::take(&mut self.is_changed).then(|| self.kept.clone());
-        let writing = Writing { end: self.last().position, since: now, is_kept: kept.is_some() };
-        self.writes.push_back(writing);
+        let is_kept = mem::take(&mut self.is_changed);
+        let kept = write.kept.or_else(|| is_kept.then(|| self.kept.clone()));
+        self.is_trimmed &= kept.is_none();
+        self.writes.push_back(Writing { end: self.last().position, since: now, is_kept });
         out.push(Out::Write(Write { kept, ..write }));
     }
 

@@ -224,6 +224,46 @@ fn join(leader: &mut Replica, n: u8, more: &[(EntityId, bool)]) -> u64 {
     last + 1
 }
 
+/// Each aim names a node that never comes, and as many new ones as it may. The next one comes as early as it can, or when all steps are taken.
+#[test]
+fn the_members_of_aims_that_are_never_reached_do_not_pile_up() {
+    for (voters, steps) in [(6, 40), (0, 2)] {
+        let [.., mut leader] = states();
+        agree(&mut leader);
+        let mut most = (0, 0);
+        for first in (4..124).step_by(6) {
+            let new = (first..first + 6).map(|n| (node(n), n < first + voters));
+            let aim = Vec::from_iter(new.chain([(node(200), true)]));
+            run(&mut leader, |it, out| {
+                aim.iter().take(6).for_each(|(node, _)| it.handle(NOW, In::Up(*node), out));
+                _ = it.set_members(NOW, aim, out);
+            });
+            for _ in 0..steps {
+                let last = leader.last().position;
+                (2..first + 6).for_each(|n| ack(&mut leader, n, last));
+                let members = leader.members();
+                most = (most.0.max(members.voters().count()), most.1.max(members.list.len()));
+            }
+        }
+        assert!(leader.is_leader() && most.0 <= MAX_VOTERS + 1 && most.1 <= 2 * MAX_MEMBERS, "{most:?}");
+        assert_eq!(leader.members().voters().count(), if voters > 0 { MAX_VOTERS } else { 3 });
+    }
+}
+
+#[test]
+fn removed_files_take_one_write_for_which_no_answer_waits() {
+    let ([mut follower, ..], mut out) = (states(), Vec::new());
+    for input in [In::Trimmed(1), In::Trimmed(2), In::Swept, In::Swept] {
+        follower.handle(NOW, input, &mut out);
+    }
+    assert!(
+        matches!(&out[..], [Out::Write(Write { kept: Some(kept), .. })] if kept.outline.base == place(1, 2))
+    );
+    let frame = Frame { log: 7, replica: 2, term: 2, say: batch(place(2, 3)) };
+    follower.handle(NOW, In::Frame { from: NODES[1], frame }, &mut out);
+    assert_eq!(told(&follower, 1, out), "follower ACK");
+}
+
 fn record() -> Vec<Run> {
     let mut record = crate::log::RunBuilder::new(record_id(), 0);
     assert!(record.push(record_id(), 0, b"one"));

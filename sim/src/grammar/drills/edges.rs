@@ -1,8 +1,11 @@
 //! Each side of a threshold: one disk more or less than a majority, and more records at once than a message takes or a member keeps.
 
-use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SPARE, WATCH};
-use super::tally::{Kind, OLD};
+use net_sdk::fold::Fold;
+
+use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
+use super::tally::{Kind, OLD, Tally};
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 
 /// With any number of voters nothing is confirmed before that disk answers, and no further one is waited for. Learners do not count.
 pub(super) fn majority(crew: &mut Crew) -> Outcome {
@@ -104,4 +107,31 @@ pub(super) fn swamped(crew: &mut Crew) -> Outcome {
     })?;
     crew.latest(node)?;
     crew.has_all(node)
+}
+
+/// Nobody needs them any more, and all members remove them. Appends go on if that takes seconds, and the newest records stay.
+pub(super) fn sweep(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.rests(1)?;
+    (0..250).try_for_each(|_| crew.appends(1, Kind::Plain, KEEP as usize).map(drop))?;
+    crew.appends(1, Kind::Marked, 0)?;
+    let appends = crew.case([true, false]);
+    for node in VOTERS.into_iter().filter(|_| appends) {
+        crew.folder(node, RECORDS).worsen(usize::MAX, &DiskFault::Slow(ms(20)));
+    }
+    crew.log(1).forget_fold(Tally::<OLD>::NAME);
+    let end = crew.world.now() + PATIENCE;
+    while VOTERS.iter().any(|node| crew.files(*node, RECORDS, "0").len() > 4) {
+        let begin = crew.world.now();
+        crew.holds("room: old files are removed", begin < end)?;
+        if appends {
+            crew.appends(2, Kind::Plain, 0)?;
+            crew.holds("available: no receipt waits for that", crew.world.now() < begin + ms(1_000))?;
+        }
+        crew.world.run_for(ms(200))?;
+    }
+    crew.world.run_for(WATCH)?;
+    let is_there = |node: &u32| crew.place(*node, &Kind::Marked.record(0)).is_some();
+    crew.holds("kept: the newest records stay", VOTERS.iter().all(is_there))
 }

@@ -134,6 +134,7 @@ const ALL: &[(&str, Drill)] = &[
         room::jam_beside_another,
     ),
     ("only a copy without a vote can end a jam", room::jam_without_vote),
+    ("hundreds of files are removed at once", edges::sweep),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

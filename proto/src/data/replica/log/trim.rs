@@ -276,6 +276,9 @@ impl Replicated {
         if is_trimmed {
             self.raft(now, In::Trimmed(gone));
         }
+        if matches!(&self.phase, Phase::Keeping(it, _) if it.is_trimmed) && !self.disk.files.is_oldest_due() {
+            self.raft(now, In::Swept);
+        }
         self.send_base_to_full(now);
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
