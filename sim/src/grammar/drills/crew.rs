@@ -40,8 +40,9 @@ pub(super) const KEEP: u64 = 64 << 10;
 pub(super) const ALL: u64 = u64::MAX;
 /// Bytes of a record in a flood.
 pub(super) const LARGE: usize = 16 << 10;
-/// No call takes longer, and nothing else that a drill waits for.
-pub(super) const PATIENCE: Duration = ms(100_000);
+/// No call takes longer, and nothing else that a drill waits for. Less than a minute: after that some timers wake a log, and so would mend a
+/// wake that was lost.
+pub(super) const PATIENCE: Duration = ms(45_000);
 /// News has reached all by then, and they have a leader if they are enough.
 pub(super) const WATCH: Duration = ms(4_000);
 /// Keeps these draws apart from those of others.
@@ -64,6 +65,8 @@ pub(super) struct Crew {
     round: u64,
     /// What members keep that open the log from now on.
     pub keep: u64,
+    /// How long calls may take. More only where the guide names a longer wait.
+    pub patience: Duration,
     pub zones: BTreeMap<u32, &'static str>,
     /// All confirmed records, by their positions.
     pub records: BTreeMap<u64, Kind>,
@@ -83,7 +86,20 @@ impl Crew {
         world.make_disks_spiteful();
         world.preempt("net log");
         let (zones, records, states, diary, invite, has_root, programs) = Default::default();
-        Self { world, rng, round, keep: ALL, zones, records, states, diary, invite, has_root, programs }
+        Self {
+            world,
+            rng,
+            round,
+            keep: ALL,
+            patience: PATIENCE,
+            zones,
+            records,
+            states,
+            diary,
+            invite,
+            has_root,
+            programs,
+        }
     }
 
     /// The cases of a drill take turns.
@@ -94,16 +110,17 @@ impl Crew {
     }
 
     /// For the report of a failure.
-    fn notes(&mut self, what: String) {
+    pub fn notes(&mut self, what: String) {
         self.diary.push(format!("{:8.3} s {what}", self.world.now().as_secs_f64()));
     }
 
     /// Its steps so far, and how each member stands.
-    pub fn report(&mut self) -> String {
+    pub fn report(&self) -> String {
         let open = Vec::from_iter(self.programs.iter().filter(|(_, it)| it.log.is_some()).map(|it| *it.0));
         let mut lines = self.diary.clone();
         for node in open {
-            let Ok(status) = self.status(node) else { break };
+            // Not by a call: a world that has failed runs no more.
+            let status = self.log(node).status();
             let number = |id| (0..self.world.len() as u32).find(|it| self.id(*it) == id);
             let (leader, voters) = (status.leader.and_then(number), status.voters().filter_map(number));
             let (voters, stall) = (Vec::from_iter(voters), status.stall());
@@ -181,7 +198,7 @@ impl Crew {
             found = call.try_recv().ok();
             found.is_some()
         };
-        self.world.eventually(PATIENCE, rule, has_ended)?;
+        self.world.eventually(self.patience, rule, has_ended)?;
         Ok(found.expect("the wait has ended with it"))
     }
 

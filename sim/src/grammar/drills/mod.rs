@@ -21,6 +21,7 @@ mod states;
 mod tally;
 mod trimmed;
 mod updates;
+mod walks;
 
 use crate::run::Failure;
 use crate::sometimes;
@@ -135,6 +136,11 @@ const ALL: &[(&str, Drill)] = &[
     ),
     ("only a copy without a vote can end a jam", room::jam_without_vote),
     ("hundreds of files are removed at once", edges::sweep),
+    ("voters are preferred, elected and cut off in any order", walks::lead),
+    ("several logs share associations that end", walks::shared),
+    ("founders name different voters, and have one in common", walks::founders),
+    ("two histories meet while both rest", walks::fork),
+    ("a member is updated behind a cut", updates::updated_apart),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -100,6 +100,29 @@ pub(super) fn updated_is_away(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], &[])
 }
 
+/// The new program makes its first snapshot behind a cut, and those of the old one go further by the time that they meet. The updated member
+/// keeps its own, so the others keep what they skip for it.
+pub(super) fn updated_apart(crew: &mut Crew) -> Outcome {
+    // A flood makes a snapshot due, and removes nothing.
+    crew.found(8 * KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&[2, 3], OLD)?;
+    crew.compute(&[1], NEW)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.agree(&[1], &[])?;
+    crew.cuts(1, true);
+    crew.rests(1)?;
+    crew.floods(2)?;
+    crew.cuts(1, false);
+    crew.latest(1)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.kills(1);
+    crew.appends(2, Kind::Novel, 0)?;
+    (0..6).try_for_each(|_| crew.floods(2))?;
+    crew.install(&[1], NEW)?;
+    crew.agree(&[1], &[])
+}
+
 /// It needs records that the others have removed, and cannot read their snapshot before it is updated, too.
 pub(super) fn old_is_away(crew: &mut Crew) -> Outcome {
     update(crew, &[1, 2])?;

@@ -1,0 +1,214 @@
+//! Walks: the seed draws many steps of which each is harmless by itself, and a model says what has to be so after each. They find what a
+//! node keeps from an earlier step, and what only some settings together bring about.
+
+use std::mem::replace;
+
+use net_proto::time::Duration;
+use net_sdk::ReplicatedLog;
+
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::tally::Kind;
+use crate::LinkConfig;
+use crate::grammar::work::{magnitude, ms};
+use crate::plan::DiskFault;
+
+const STEPS: usize = 24;
+/// A leader waits so long at most before it hands over.
+const HAND_OVER: Duration = ms(192_000);
+/// A lane is open again by then. Much later a node looks after its absent voters, which would mend one that was forgotten.
+const LINKED: Duration = ms(15_000);
+
+/// The voters, in any order.
+fn shuffled(crew: &mut Crew) -> [u32; 3] {
+    let mut all = VOTERS;
+    all.sort_by_cached_key(|_| crew.rng.u64());
+    all
+}
+
+/// For long enough that the others elect one of them.
+fn cut_off(crew: &mut Crew, node: u32) -> Outcome {
+    crew.cuts(node, true);
+    crew.world.run_for(WATCH)?;
+    crew.cuts(node, false);
+    Ok(())
+}
+
+fn hang_up(crew: &mut Crew, node: u32, other: u32) -> Outcome {
+    let (mesh, id) = (crew.mesh(node)?, crew.id(other));
+    crew.notes(format!("{node} hangs up on {other}"));
+    crew.on(node, "closed: an association is", async move {
+        if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == id) {
+            peer.disconnect(0).await;
+        }
+    })
+}
+
+/// Who was elected leads until its term ends or somebody is preferred, and else the preferred voter does.
+pub(super) fn lead(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (mut preferred, mut leader) = (1, 1);
+    for step in 0..STEPS {
+        let [node, asked, _] = shuffled(crew);
+        let (log, id) = (crew.log(asked), crew.id(node));
+        leader = match if step == 0 { 0 } else { crew.rng.below(8) } {
+            0 => {
+                crew.does(
+                    asked,
+                    &format!("asked: {node} is preferred"),
+                    async move { log.prefer(id).await },
+                )?;
+                preferred = node;
+                preferred
+            }
+            1..=3 => {
+                crew.does(asked, &format!("asked: {node} is elected"), async move { log.elect(id).await })?;
+                node
+            }
+            _ => cut_off(crew, leader).map(|()| preferred)?,
+        };
+        VOTERS.into_iter().try_for_each(|node| crew.latest(node).map(drop))?;
+        let (rule, id) = (format!("asked: {leader} leads, and {preferred} is preferred"), crew.id(leader));
+        crew.shows(leader, &rule, HAND_OVER + WATCH, &|it| it.leader == Some(id))?;
+        crew.world.run_for(WATCH)?;
+        crew.shows(leader, &rule, ms(0), &|it| it.leader == Some(id))?;
+    }
+    Ok(())
+}
+
+/// Opens the log of this name on all these machines at once.
+fn open(crew: &mut Crew, name: &str, nodes: &[u32]) -> Outcome<Vec<ReplicatedLog>> {
+    let mut calls = Vec::new();
+    for node in nodes {
+        let call = crew.mesh(*node)?.log(name).open();
+        calls.push(crew.begins(*node, call));
+    }
+    calls.iter().map(|call| crew.succeeds(&format!("opened: the log {name} is"), call)).collect()
+}
+
+/// The voters share several logs. Whatever becomes of one, or of an association, all members of each hear each other again, and write.
+pub(super) fn shared(crew: &mut Crew) -> Outcome {
+    let mut logs = Vec::new();
+    for name in ["first", "second", "third"] {
+        logs.push((name, open(crew, name, &VOTERS)?));
+    }
+    for _ in 0..STEPS {
+        let [node, other, _] = shuffled(crew);
+        let at = (node - VOTERS[0]) as usize;
+        match crew.rng.below(5) {
+            0 | 1 => hang_up(crew, node, other)?,
+            2 => cut_off(crew, node)?,
+            3 => {
+                let (name, copies) = &mut logs[crew.rng.below(3) as usize];
+                crew.notes(format!("{node} opens the log {name} again"));
+                let log = copies[at].clone();
+                crew.on(node, "closed: a log is", async move { log.close().await })?;
+                copies[at] = open(crew, name, &[node])?.remove(0);
+            }
+            _ => {
+                crew.kills(node);
+                for (name, copies) in &mut logs {
+                    copies[at] = open(crew, name, &[node])?.remove(0);
+                }
+            }
+        }
+        let since = crew.world.now();
+        for (name, copies) in &logs {
+            for (node, log) in VOTERS.into_iter().zip(copies.clone()) {
+                let call = crew.begins(node, async move {
+                    log.append(Kind::Plain.record(0))?.await?;
+                    let mut status = log.status();
+                    while !status.members.iter().all(|it| it.is_heard) {
+                        status = log.changed(&status).await?;
+                    }
+                    Ok::<_, net_sdk::LogError>(())
+                });
+                crew.succeeds(&format!("shared: {node} writes to the log {name}, and hears all"), &call)?;
+            }
+            let time = crew.world.now() - since;
+            crew.holds(
+                &format!("shared: the log {name} is soon whole again, and has taken {time:?}"),
+                time < LINKED,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// In each step all open another name at about one moment, with new times for links and disks. Each names itself and a common node as
+/// voters, so they may disagree: but no two groups are without a node in common, and there has to be one log.
+pub(super) fn founders(crew: &mut Crew) -> Outcome {
+    VOTERS.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    // Only in a few of them does a proposal come just too late.
+    for step in 0..3 * STEPS {
+        let (name, [common, one, other]) = (format!("log-{step}"), shuffled(crew));
+        for (from, to) in [(common, one), (common, other), (one, other)] {
+            let delay = ms(magnitude(&mut crew.rng, 150));
+            crew.notes(format!("between {from} and {to} it takes {delay:?}"));
+            crew.world.set_links(from, to, &LinkConfig::delay(delay));
+        }
+        let mut calls = Vec::new();
+        for node in shuffled(crew) {
+            let slow = ms(magnitude(&mut crew.rng, 100));
+            crew.world.disk(node, format!("node/net-logs/{name}")).worsen(0, &DiskFault::Slow(slow));
+            let mut voters = vec![common, if node == common { one } else { node }];
+            if crew.rng.chance(200_000) {
+                voters = VOTERS.into();
+            }
+            crew.notes(format!(
+                "{node} opens {name} with the voters {voters:?}, on a disk that takes {slow:?}"
+            ));
+            let call = crew.mesh(node)?.log(&name).voters(voters.iter().map(|it| crew.id(*it))).open();
+            calls.push((node, crew.begins(node, call)));
+            crew.world.run_for(ms(magnitude(&mut crew.rng, 100)))?;
+        }
+        let mut logs = Vec::new();
+        for (node, call) in calls {
+            logs.push((node, crew.succeeds(&format!("one: {name} is founded, and opens at {node}"), &call)?));
+        }
+        let mut numbers = Vec::new();
+        for (node, log) in logs {
+            numbers.push(crew.on(node, "closed: a log is", async move {
+                let number = log.status().log;
+                log.close().await;
+                number
+            })?);
+        }
+        crew.equal("one: all have the same log", &numbers[..], &[numbers[0]; 3])?;
+    }
+    Ok(())
+}
+
+/// A machine is put back to when it voted alone. Each side has some terms and records of its own, and both rest when they meet: no new
+/// record shows that they differ.
+pub(super) fn fork(crew: &mut Crew) -> Outcome {
+    crew.keep = crew.case([KEEP, ALL]);
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.closes(1)?;
+    crew.copies(RECORDS, 1, DESK);
+    let common = crew.records.clone();
+    crew.open(&VOTERS)?;
+    crew.names(&VOTERS)?;
+    for turn in 0..crew.rng.range(2, 6) {
+        crew.elects(2 + turn as u32 % 2)?;
+    }
+    crew.closes(1)?;
+    if crew.keep == KEEP { crew.trim(&[2, 3]) } else { crew.floods(2) }?;
+    crew.cuts(1, true);
+    crew.copies(RECORDS, DESK, 1);
+    let theirs = replace(&mut crew.records, common);
+    for _ in 0..crew.rng.range(1, 2) {
+        crew.closes(1)?;
+        crew.open(&[1])?;
+        crew.appends(1, Kind::Marked, 0)?;
+    }
+    crew.cuts(1, false);
+    for (node, other) in [(1, 2), (1, 3), (2, 1), (3, 1)] {
+        let (rule, id) = (format!("told: that {other} has another history"), crew.id(other));
+        crew.shows(node, &rule, 5 * WATCH, &|it| it.strangers.contains(&id))?;
+    }
+    crew.has_all(1)?;
+    crew.records = theirs;
+    crew.appends(2, Kind::Plain, 0).map(drop)
+}
