@@ -558,7 +558,7 @@ impl ReplicatedLog {
             let (name, mute, nodes) = (self.group.name(), &status.awaited, &status.dissenters);
             let lost = status.members.iter().filter(|it| it.has_lost_vote).count();
             let hears_all = status.members.iter().all(|it| it.is_heard || !it.votes);
-            if voters > 1 && hears_all && 2 * lost >= voters {
+            if voters > 1 && status.leader.is_none() && hears_all && 2 * lost >= voters {
                 tracing::warn!(log = %name, lost, voters, "too many voters of a replicated log have lost their copies to elect a leader: if `net log status` finds none elsewhere, `recover` it on the node that has most");
             } else if !nodes.is_empty() {
                 tracing::warn!(log = %name, ?nodes, "a replicated log is not founded while nodes wait for one that exists, or for other voters: bring a copy back, or close the log there");
@@ -631,7 +631,7 @@ impl ReplicatedLog {
     /// open. Those who voted before go on as members without a vote. The log can be used meanwhile. From then on it
     /// does not choose its voters itself.
     ///
-    /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet, and for a majority of them all; one that
+    /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet or has lost its copy, and for a majority of them all; one that
     /// votes already may be away, as [`Self::status`] shows. A later call takes this one's
     /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
@@ -648,7 +648,8 @@ impl ReplicatedLog {
                 && status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters)
         };
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
-        let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
+        let is_done =
+            |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote && !it.has_lost_vote);
         let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
         if is_aim(&status) && is_done(&status) {
             self.until_fetched(&status).await?;

@@ -293,7 +293,6 @@ impl World {
                     node.view.trim(upto);
                     node.synced.trim(upto);
                     self.feed(one, In::Trimmed(upto));
-                    self.feed(one, In::Swept);
                 }
             }
             _ => {

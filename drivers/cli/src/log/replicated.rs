@@ -251,7 +251,7 @@ fn is_well(answers: &Answers, status: &Status) -> Result<()> {
     match (status.leader, status.log) {
         (Some(_), _) if status.is_blocked => is_one(answers).and_then(|()| {
             Err(Failure::new(Code::Partial, "the log has a leader, but too few voters can write")
-                .remedy("make room on disks that are full, and bring back voters that hang or do not answer"))
+                .remedy("make room on disks that are full, and bring back voters that hang, do not answer or have the wrong folder"))
         }),
         (Some(_), _) => is_one(answers),
         (None, None) if answers.values().any(|it| !it.awaited.is_empty()) => {

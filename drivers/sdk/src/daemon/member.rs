@@ -244,9 +244,9 @@ impl Member {
     }
 }
 
-/// Whether a member is heard, and has room on its disk: one that has none confirms no record.
+/// Whether a member is heard, has not lost the copy that votes, and has room on its disk: else it confirms no record.
 pub(super) fn takes_part(status: &Status, member: &MemberStatus) -> bool {
-    member.is_heard && !status.full.contains(&member.node)
+    member.is_heard && !member.has_lost_vote && !status.full.contains(&member.node)
 }
 
 /// Of how many voters that is so, this node included.

@@ -600,6 +600,7 @@ impl Task {
                 break;
             };
             if feed.missed() > 0 {
+                tracing::warn!(log = %self.how.name, "a replicated log has not kept up with its messages, and begins all links anew");
                 // A link may lose its last messages, but none in between.
                 self.leave();
                 feed = self.enter();

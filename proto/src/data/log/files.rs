@@ -8,6 +8,7 @@ use core::mem;
 use thiserror::Error;
 
 use super::format::{Content, Found, MAX_KEY, MAX_MARKS, Marks, Name, PAGE, Scan, Source, Step, seal};
+use super::reading::Reading;
 use super::run::Run;
 use super::{Gone, Part};
 use crate::storage::{StoreError, StoreOp, StoreResult, Stored, Ticket};
@@ -166,19 +167,6 @@ struct Recovery {
     has_all: bool,
     /// Where the last commit begins, and its bytes; none if there is nothing in it.
     last: (u64, Vec<u8>),
-}
-
-/// A page that a reader waits for.
-#[derive(Debug)]
-pub(super) struct Reading {
-    pub(super) reader: u64,
-    pub(super) at: u64,
-    /// What this file has ends there.
-    pub(super) limit: u64,
-    pub(super) name: Name,
-    pub(super) scan: Scan,
-    /// Its reader is still there.
-    pub(super) is_wanted: bool,
 }
 
 /// The files of a log among these names, the newest last.
@@ -820,24 +808,37 @@ impl Files {
         }
     }
 
+    /// Removes the oldest file if the log is too large, or it was released, and nobody needs it.
     fn trim(&mut self) {
         // One at a time, so that a crash leaves no gap.
-        if self.removing.is_none() && self.is_oldest_due() {
+        if self.removing.is_some() || !self.may_remove {
+            return;
+        }
+        let Some(end) = self.oldest_ends() else { return };
+        if !self.has_too_much() && end > self.released || end > self.protected {
+            return;
+        }
+        // A hold that moved on counts when that is durable, a new one at once.
+        let hold = [self.held, self.hold()].into_iter().flatten().min();
+        if hold.is_none_or(|hold| hold >= end) || planted!(LogHoldIgnored) {
             let file = self.files.remove(0);
             self.ask(What::Remove, StoreOp::Remove { file: file.name.to_string() });
             self.removing = Some(file);
         }
     }
 
-    /// Whether the oldest file is the next to be removed: the log is too large, or it was released, and nobody needs it.
-    pub fn is_oldest_due(&self) -> bool {
-        let Some(end) = self.oldest_ends().filter(|_| self.may_remove) else { return false };
-        if !self.has_too_much() && end > self.released || end > self.protected {
-            return false;
-        }
-        // A hold that moved on counts when that is durable, a new one at once.
-        let hold = [self.held, self.hold()].into_iter().flatten().min();
-        hold.is_none_or(|hold| hold >= end) || planted!(LogHoldIgnored)
+    /// What [`Self::oldest`] will be when all files are removed that are due now.
+    pub fn oldest_to_stay(&self) -> u64 {
+        let needed = [self.held, self.hold()].into_iter().flatten().fold(self.protected, u64::min);
+        let mut left: u64 = self.files.iter().map(|file| file.size).sum();
+        let is_due = |pair: &&[File]| {
+            let [file, next] = pair else { return false };
+            left -= file.size;
+            let end = next.name.first;
+            next.has_head && end <= needed && (left >= self.sizes.all || end <= self.released)
+        };
+        let rest = self.files.iter().skip(self.files.windows(2).take_while(is_due).count());
+        rest.map(|file| file.name.first.max(1)).fold(self.next, u64::min)
     }
 
     /// The position behind the records of the oldest file, unless that has to stay. The newest whose first commit is whole does: it says
@@ -962,32 +963,5 @@ impl Files {
         }
         let next = Cursor { at: reading.at, file: name.number, offset: rest.unwrap_or(reading.scan.end) };
         self.events.push_back(Event::Page(Page { reader: reading.reader, parts: Ok(parts), next }));
-    }
-}
-
-impl Reading {
-    /// Takes from a commit what belongs here and was not read yet.
-    pub(super) fn take(&mut self, found: Found, parts: &mut Vec<Part>) {
-        self.lose(found.first, parts);
-        let mut first = found.first;
-        for run in found.content.runs {
-            let end = first.saturating_add(run.len().into());
-            if end > self.at && first < self.limit {
-                let (skip, count) = (self.at - first, end.min(self.limit) - self.at);
-                let run = run.part(skip as u32, count as u32, usize::MAX);
-                parts.push(Part::Records { first: self.at, run });
-                self.at += count;
-            }
-            first = end;
-        }
-    }
-
-    /// Whatever should be before `to` and was not found is damaged.
-    pub(super) fn lose(&mut self, to: u64, parts: &mut Vec<Part>) {
-        let to = to.min(self.limit);
-        if to > self.at {
-            parts.push(Part::Lost { positions: self.at..to, why: Gone::Damaged });
-            self.at = to;
-        }
     }
 }

@@ -4,8 +4,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
 
-use super::files::{FilesError, Reading, files_of, holder};
+use super::files::{FilesError, files_of, holder};
 use super::format::{Found, Name, PAGE, Scan, Source, Step};
+use super::reading::Reading;
 use super::{Gone, Part};
 use crate::storage::{StoreError, StoreOp, StoreResult, Stored};
 

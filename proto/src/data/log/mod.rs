@@ -12,6 +12,7 @@
 mod files;
 mod format;
 mod inspect;
+mod reading;
 mod run;
 mod tail;
 #[cfg(test)]

@@ -140,6 +140,7 @@ impl Founding {
         let first = proposals.min();
         let is_first = first.is_none_or(|(rank, _)| rank > (is_by_number, self.me));
         self.stand = match (self.stand, first) {
+            (Stand::Pledged(_), Some((_, log))) if planted!(PledgeMoves) => Stand::Pledged(log),
             (Stand::Pledged(log), _) if says(Stand::Proposes(log)) || says(Stand::Names(log)) => self.stand,
             (Stand::Proposes(_) | Stand::Names(_), _) if is_first => self.stand,
             (_, Some(_)) if self.had_log => Stand::Blank,

@@ -272,7 +272,7 @@ impl Replica {
     }
 
     /// Whether the node of this member has another copy now: then that one is gone, unless the node only has the wrong folder.
-    fn is_gone(&self, member: &Member) -> bool {
+    pub(super) fn is_gone(&self, member: &Member) -> bool {
         let now = self.lead.progress.get(&member.node);
         member.node != self.me && now.is_some_and(|now| ![0, member.replica].contains(&now.replica))
     }
@@ -373,7 +373,7 @@ impl Replica {
     }
 
     /// The copy that a node speaks for. What another one of it had does not count any more.
-    fn copy_of(&mut self, node: EntityId, replica: u64) -> Option<&mut Progress> {
+    pub(super) fn copy_of(&mut self, node: EntityId, replica: u64) -> Option<&mut Progress> {
         let progress = self.lead.progress.get_mut(&node)?;
         if progress.replica != replica {
             (progress.replica, progress.matched, progress.common) = (replica, 0, None);
@@ -524,7 +524,9 @@ impl Replica {
         } else {
             let surplus = list.iter().enumerate().filter(|(_, member)| is_surplus(member) && may_go(member));
             // The rest may have to do for long, so those go first that are of least use.
-            let worth = |it: &Member| (!is_complete).then(|| (is_there(&it.node), it.node == self.me));
+            let worth = |it: &Member| {
+                (!is_complete).then(|| (it.node == self.me, self.hears(&it.node), is_there(&it.node)))
+            };
             let (index, _) = surplus.min_by_key(|(_, member)| worth(member))?;
             if wanted(&list.get(index)?.node).is_some() {
                 let member = next.get_mut(index)?;

@@ -350,7 +350,7 @@ impl Replicated {
     pub fn status(&self) -> Status {
         let mut status = Status::default();
         if let Phase::Keeping(replica, stand) = &self.phase {
-            status = Status::of(replica, |node| self.others.get(node)?.copy);
+            status = Status::of(replica, |voter| self.is_lost(replica, voter));
             self.steering.complete(&mut status, replica);
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             let takes_records = !self.mending.is_renewed && self.base.is_none();
@@ -498,13 +498,20 @@ impl Replicated {
             return self.settle(now);
         };
         self.disk.files.handle_stored(ticket, result);
-        for _ in 0..self.disk.written() {
+        if let count @ 1.. = self.disk.written() {
             self.due = None;
             if let Phase::Keeping(replica, stand) = &mut self.phase {
                 *stand = Stand::Keeps(replica.log);
             }
             // Others hear which log this is before they get its frames.
             self.greet(now);
+            // All at once: else each would be told to every follower, and answered.
+            for _ in 1..count {
+                match &mut self.phase {
+                    Phase::Keeping(replica, _) if !planted!(EachWriteTold) => replica.written(now),
+                    _ => self.raft(now, In::Written),
+                }
+            }
             self.raft(now, In::Written);
         }
         self.settle(now);
@@ -968,6 +975,7 @@ impl Replicated {
             self.pull_in_jam(now);
             self.ask_for_dropped();
             self.forward();
+            self.report_lost(now);
             self.lead(now);
             self.watch_reads(now);
             self.steer(now);

@@ -95,10 +95,8 @@ pub enum In {
         /// Records from there on, as many as shall be sent at once. None: the disk does not have them any more.
         runs: Vec<Run>,
     },
-    /// The log removed the records up to this position. Only committed ones.
+    /// The log has removed the records up to this position, or is about to. Only committed ones.
     Trimmed(u64),
-    /// It removes no more for now, so it is time to write where it begins. Once for many files: those writes take room, too.
-    Swept,
     /// Whether the copy is being recovered. Meanwhile it votes, but does not stand.
     Unfit(bool),
 }
@@ -212,8 +210,6 @@ pub struct Replica {
     kept: Kept,
     /// Since it was written.
     is_changed: bool,
-    /// The same for its base. That is no promise, so nothing waits for it.
-    is_trimmed: bool,
     role: Role,
     leader: Option<EntityId>,
     /// The copies that would vote for this one, while it asks.
@@ -259,7 +255,6 @@ impl Replica {
             log,
             me,
             is_changed: false,
-            is_trimmed: false,
             role: Role::Follower,
             leader: None,
             grants: Vec::new(),
@@ -392,13 +387,12 @@ impl Replica {
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),
             In::Unfit(is_unfit) => self.is_unfit = is_unfit,
             In::Trimmed(upto) => {
-                if upto <= self.committed {
-                    self.is_trimmed |= self.kept.outline.trim(upto);
-                    self.is_changed |= self.is_trimmed && planted!(EachFileNoted);
+                // The base is no promise, so nothing waits for this write.
+                if upto <= self.committed && self.kept.outline.trim(upto) {
+                    self.is_changed |= planted!(EachFileNoted);
+                    self.write_kept(now, out);
                 }
             }
-            In::Swept if self.is_trimmed => self.write_kept(now, out),
-            In::Swept => {}
         }
         self.settle(now, out);
     }
@@ -536,7 +530,6 @@ impl Replica {
     fn write(&mut self, now: Instant, write: Write, out: &mut Vec<Out>) {
         let is_kept = mem::take(&mut self.is_changed);
         let kept = write.kept.or_else(|| is_kept.then(|| self.kept.clone()));
-        self.is_trimmed &= kept.is_none();
         self.writes.push_back(Writing { end: self.last().position, since: now, is_kept });
         out.push(Out::Write(Write { kept, ..write }));
     }

@@ -7,7 +7,7 @@ use core::ops::Range;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::Replica;
+use super::{Member, Replica};
 use crate::identity::EntityId;
 use crate::time::Duration;
 
@@ -124,6 +124,7 @@ pub struct MemberStatus {
     /// Whether it votes. Others only learn the records.
     pub votes: bool,
     /// Its node has another copy than the one that had the vote, so it counts for no majority. Only a majority gives the new one a vote.
+    /// A follower that lags does not know that.
     #[serde(default)]
     pub has_lost_vote: bool,
     /// Whether it is to vote; a new voter does as soon as it has the records.
@@ -138,8 +139,8 @@ pub struct MemberStatus {
 }
 
 impl Status {
-    /// `copy` says which one another node has, if that is known.
-    pub(super) fn of(replica: &Replica, copy: impl Fn(&EntityId) -> Option<u64>) -> Self {
+    /// `is_lost` says whether the node of a voter has another copy.
+    pub(super) fn of(replica: &Replica, is_lost: impl Fn(&Member) -> bool) -> Self {
         let (leader, outline) = (replica.leader.filter(|_| replica.hears_leader()), &replica.kept.outline);
         let last = outline.at(replica.durable).unwrap_or(outline.base);
         let members = replica.members();
@@ -149,12 +150,11 @@ impl Status {
         let member = |(node, is_to_vote): (EntityId, bool)| {
             let is_me = node == replica.me;
             let has = if is_me { Some(replica.durable) } else { replica.lead.has(&node) };
-            let copy = if is_me { Some(replica.copy()) } else { copy(&node) };
-            let votes = members.voters().any(|voter| voter.node == node);
+            let voter = members.voters().find(|voter| voter.node == node);
             MemberStatus {
                 node,
-                votes,
-                has_lost_vote: votes && copy.is_some_and(|copy| !replica.is_voter(copy)),
+                votes: voter.is_some(),
+                has_lost_vote: voter.is_some_and(&is_lost),
                 is_to_vote,
                 is_heard: is_me || replica.hears(&node),
                 lag: has.map(|has| replica.committed.saturating_sub(has)),

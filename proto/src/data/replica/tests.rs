@@ -250,10 +250,32 @@ fn the_members_of_aims_that_are_never_reached_do_not_pile_up() {
     }
 }
 
+/// The last answers to a list come after it is committed, so a voter that is well may seem to lag just then.
 #[test]
-fn removed_files_take_one_write_for_which_no_answer_waits() {
+fn of_eight_voters_one_goes_first_that_is_not_heard() {
+    let [.., mut leader] = states();
+    let mut aim_at = |voters: &[u8], dead: &[u8]| {
+        let heard = (2..10).rev().filter(|n| !dead.contains(n));
+        agree(&mut leader);
+        run(&mut leader, |it, out| {
+            heard.clone().for_each(|n| it.handle(NOW, In::Up(node(n)), out));
+            dead.iter().for_each(|n| it.handle(NOW, In::Down(node(*n)), out));
+            it.set_members(NOW, voters.iter().map(|n| (node(*n), true)).collect(), out).expect("it leads");
+        });
+        for _ in 0..40 {
+            let last = leader.last().position;
+            heard.clone().for_each(|n| ack(&mut leader, n, last));
+        }
+        Vec::from_iter(leader.members().voters().map(|voter| voter.replica))
+    };
+    assert_eq!(aim_at(&[1, 2, 3, 4, 5, 6, 7], &[]), [1, 2, 3, 4, 5, 6, 7]);
+    assert_eq!(aim_at(&[1, 3, 4, 5, 6, 8, 99], &[7]), [1, 2, 3, 4, 5, 6, 8]);
+}
+
+#[test]
+fn no_answer_waits_for_the_write_of_a_new_base() {
     let ([mut follower, ..], mut out) = (states(), Vec::new());
-    for input in [In::Trimmed(1), In::Trimmed(2), In::Swept, In::Swept] {
+    for input in [In::Trimmed(2), In::Trimmed(1), In::Trimmed(2)] {
         follower.handle(NOW, input, &mut out);
     }
     assert!(
@@ -274,7 +296,7 @@ fn record() -> Vec<Run> {
 fn a_new_leader_does_not_say_that_a_member_lacks_the_records_that_they_share() {
     let [.., mut leader] = states();
     agree(&mut leader);
-    let lag = |leader: &Replica| Status::of(leader, |_| None).members[2].lag;
+    let lag = |leader: &Replica| Status::of(leader, |_| false).members[2].lag;
     assert_eq!((leader.committed, lag(&leader)), (4, None));
     hear(&mut leader, 2, 0, Say::Fork { ends: [place(0, 0), place(1, 2), place(2, 3)].into() });
     assert_eq!(lag(&leader), Some(1));

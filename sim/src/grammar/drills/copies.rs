@@ -9,6 +9,7 @@ use super::crew::{
 };
 use super::tally::{APART, Kind, OLD};
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 
 fn is(due: ReplicaFailure) -> impl Fn(&LogError) -> bool {
     move |error| matches!(error, LogError::Replica { why, .. } if *why == due)
@@ -257,4 +258,58 @@ pub(super) fn wrong_folder(crew: &mut Crew) -> Outcome {
         crew.open(&[2])?
     }
     VOTERS.into_iter().try_for_each(|node| crew.latest(node).and_then(|_| crew.has_all(node)))
+}
+
+/// The others have trimmed, and its disk hangs as it fetches their snapshot. It counts as no voter meanwhile: the operator may be waiting
+/// to replace the next disk.
+pub(super) fn slow_refill(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.kills(3);
+    crew.wipes(3);
+    crew.trim(&[1, 2])?;
+    crew.folder(3, SNAPSHOTS).stall();
+    let opening = crew.begin_to_open(&[3], &|log| log)?;
+    let asked = crew.case([1, 2]);
+    crew.shows(asked, "renewed: an empty copy is no voter", 2 * WATCH, &|it| it.voters().count() == 2)?;
+    let (log, voters) = (crew.log(asked), VOTERS.map(|node| crew.id(node)));
+    let calls = [crew.begins(asked, async move { log.members(voters).await })];
+    crew.wait("asked: `members` waits for it", WATCH, &calls)?;
+    crew.folder(3, SNAPSHOTS).go_on();
+    crew.have_opened(&[3], &opening)?;
+    crew.succeeds("asked: it votes again", &calls[0])
+}
+
+/// Two voters get a new disk, one after the other. The second goes through old lists, in which both have other copies.
+pub(super) fn old_lists(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    (0..8).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    for node in [2, 3] {
+        crew.kills(node);
+        crew.wipes(node);
+        crew.folder(node, RECORDS).worsen(usize::MAX, &DiskFault::Slow(ms(200)));
+        let opening = crew.begin_to_open(&[node], &|log| log)?;
+        crew.world.run_for(WATCH / 2)?;
+        let (log, others) = (crew.remote(node)?, [1, 5 - node].map(|it| crew.id(it)));
+        let mut is_filled = false;
+        for _ in 0..100 {
+            let status = crew.does(DESK, "shown: a status is", log.status().into_future())?;
+            let is_lost = status.members.iter().any(|it| it.has_lost_vote && others.contains(&it.node));
+            crew.holds(
+                "shown: no voter that is well has lost its vote",
+                !is_lost || status.leader.is_none(),
+            )?;
+            is_filled = status.is_current && status.votes_heard() == 3;
+            if is_filled {
+                break;
+            }
+            crew.world.run_for(ms(300))?;
+        }
+        crew.holds("healed: it votes again", is_filled)?;
+        crew.have_opened(&[node], &opening)?;
+        crew.latest(node)?;
+    }
+    Ok(())
 }

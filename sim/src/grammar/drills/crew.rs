@@ -43,6 +43,8 @@ pub(super) const LARGE: usize = 16 << 10;
 /// No call takes longer, and nothing else that a drill waits for. Less than a minute: after that some timers wake a log, and so would mend a
 /// wake that was lost.
 pub(super) const PATIENCE: Duration = ms(45_000);
+/// Where the guide names such a wait.
+pub(super) const MINUTE: Duration = ms(60_000);
 /// News has reached all by then, and they have a leader if they are enough.
 pub(super) const WATCH: Duration = ms(4_000);
 /// Keeps these draws apart from those of others.

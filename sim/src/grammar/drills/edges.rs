@@ -1,6 +1,7 @@
 //! Each side of a threshold: one disk more or less than a majority, and more records at once than a message takes or a member keeps.
 
 use net_sdk::fold::Fold;
+use net_sdk::log::{Entry, Start};
 
 use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::{Kind, OLD, Tally};
@@ -115,12 +116,16 @@ pub(super) fn sweep(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.rests(1)?;
     (0..250).try_for_each(|_| crew.appends(1, Kind::Plain, KEEP as usize).map(drop))?;
-    crew.appends(1, Kind::Marked, 0)?;
+    // It leaves room in its file for some commits, and the next file would be all that a member is to keep.
+    crew.appends(1, Kind::Marked, KEEP as usize - (8 << 10))?;
     let appends = crew.case([true, false]);
     for node in VOTERS.into_iter().filter(|_| appends) {
         crew.folder(node, RECORDS).worsen(usize::MAX, &DiskFault::Slow(ms(20)));
     }
     crew.log(1).forget_fold(Tally::<OLD>::NAME);
+    if appends {
+        stops_amid_sweep(crew)?;
+    }
     let end = crew.world.now() + PATIENCE;
     while VOTERS.iter().any(|node| crew.files(*node, RECORDS, "0").len() > 4) {
         let begin = crew.world.now();
@@ -134,4 +139,38 @@ pub(super) fn sweep(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     let is_there = |node: &u32| crew.place(*node, &Kind::Marked.record(0)).is_some();
     crew.holds("kept: the newest records stay", VOTERS.iter().all(is_there))
+}
+
+/// Member 3 comes back to keep everything, and so would miss files that it has not noted as removed.
+fn stops_amid_sweep(crew: &mut Crew) -> Outcome {
+    let (disk, file) = (crew.folder(3, RECORDS), crew.files(3, RECORDS, "0").swap_remove(20));
+    let is_there = || disk.find_synced(|name, _| (name == file).then_some(())).is_some();
+    crew.world.eventually(PATIENCE, "room: that the first files are removed", |_| !is_there())?;
+    crew.kills(3);
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    let log = crew.log(3);
+    let first =
+        crew.does(3, "kept: a reader is answered", async move { log.tail(Start::Oldest).next().await })?;
+    crew.holds("kept: what it has removed itself is no damage", matches!(first, Entry::Record(_)))?;
+    crew.stops(3)?;
+    crew.open(&[3])
+}
+
+/// Each member has as many appends under way as it may, and one commit of the leader's slow disk has hundreds of them.
+pub(super) fn crowd(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let learners = Vec::from_iter(SPARE..SPARE + 5);
+    crew.open(&learners)?;
+    // Each commit needs the leader's disk then.
+    crew.kills(3);
+    crew.world.run_for(WATCH)?;
+    crew.folder(1, RECORDS).worsen(usize::MAX, &DiskFault::Slow(ms(20)));
+    let (term, mut calls) = (crew.status(1)?.term, Vec::new());
+    for node in [&[1, 2], &learners[..]].concat().repeat(crew.case([48, 96])) {
+        let (log, records) = (crew.log(node), [Kind::Plain.record(0)]);
+        calls.push(crew.begins(node, async move { log.append_once(log.append_name(), &records).await }));
+    }
+    calls.iter().try_for_each(|call| crew.succeeds("available: a record is confirmed", call).map(drop))?;
+    crew.shows(1, "busy: load costs no election", ms(0), &|it| it.term == term)
 }

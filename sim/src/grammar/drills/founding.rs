@@ -2,7 +2,7 @@
 
 use net_sdk::{LogError, rt};
 
-use super::crew::{ALL, Crew, DESK, Outcome, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
 
@@ -23,12 +23,8 @@ pub(super) fn old_copy(crew: &mut Crew) -> Outcome {
     let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
     crew.wait("one: founders wait for a copy that is closed", 3 * WATCH, &calls)?;
     crew.wipes(SPARE);
-    let since = crew.world.now();
-    crew.have_opened(&VOTERS, &calls)?;
-    crew.holds(
-        "founded: within a minute after a copy is removed",
-        crew.world.now() - since < ms(60_000) + WATCH,
-    )
+    crew.patience = MINUTE + WATCH;
+    crew.have_opened(&VOTERS, &calls)
 }
 
 /// Of four nodes with a directory two are dead. The others found only if the smallest id is among them, or without those.

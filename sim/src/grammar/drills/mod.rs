@@ -141,6 +141,9 @@ const ALL: &[(&str, Drill)] = &[
     ("founders name different voters, and have one in common", walks::founders),
     ("two histories meet while both rest", walks::fork),
     ("a member is updated behind a cut", updates::updated_apart),
+    ("many members append with names all at once", edges::crowd),
+    ("a voter is filled again from a snapshot, and that takes long", copies::slow_refill),
+    ("a voter that is filled again goes through old lists", copies::old_lists),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

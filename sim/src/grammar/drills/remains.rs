@@ -2,7 +2,7 @@
 
 use net_sdk::fold::Fold;
 
-use super::crew::{Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
+use super::crew::{Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
 use super::tally::{APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -108,7 +108,7 @@ pub(super) fn out_of_sight(crew: &mut Crew) -> Outcome {
     let calls = crew.begin_to_open(&[2, 3], &|log| {
         if are_named { log.existing().voters(ids) } else { log.existing().replicas(2) }
     })?;
-    crew.wait("one: no empty log takes the place of one that exists", PATIENCE, &calls)?;
+    crew.wait("one: no empty log takes the place of one that exists", MINUTE + PATIENCE, &calls)?;
     crew.open_as(&[1], &|log| log.existing())?;
     crew.have_opened(&[2, 3], &calls)?;
     crew.latest(3)?;

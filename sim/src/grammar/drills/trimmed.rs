@@ -2,9 +2,7 @@
 
 use net_sdk::log::{Entry, Stall, Start};
 
-use super::crew::{
-    ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
-};
+use super::crew::{ALL, Crew, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{Kind, OLD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -63,6 +61,7 @@ pub(super) fn voter(crew: &mut Crew) -> Outcome {
     crew.folder(1, SNAPSHOTS).worsen(0, &fault);
     crew.open(&[2])?;
     if never_comes {
+        crew.patience += MINUTE;
         let (log, id) = (crew.log(2), crew.id(2));
         let call = async move { log.members([id]).await };
         return crew.fails(2, "state: no change is done while the new voter lacks it", call, |_| true);
@@ -80,7 +79,7 @@ pub(super) fn unseen(crew: &mut Crew) -> Outcome {
     crew.open_as(nodes, &|log| log.replicas(nodes.len()))?;
     let first = crew.files(1, RECORDS, "0").pop();
     while crew.files(1, RECORDS, "0").first() <= first.as_ref() {
-        crew.holds("room: a log that is only asked is trimmed", crew.world.now() < PATIENCE)?;
+        crew.holds("room: a log that is only asked is trimmed", crew.world.now() < 2 * MINUTE)?;
         let log = crew.log(1);
         _ = crew.on(1, "latest: a member gets it", async move { log.latest().await })?;
     }
@@ -144,6 +143,7 @@ pub(super) fn unmade(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.rests(1)?;
     crew.open(&[2])?;
+    crew.patience += MINUTE;
     let asks = crew.case([1, 2]);
     let (log, id) = (crew.log(asks), crew.id(2));
     let call = async move { log.members([id]).await };

@@ -274,10 +274,9 @@ impl Replicated {
         self.beside.trim(self.disk.readable(0).start - 1);
         let is_trimmed = base < gone && gone <= committed;
         if is_trimmed {
-            self.raft(now, In::Trimmed(gone));
-        }
-        if matches!(&self.phase, Phase::Keeping(it, _) if it.is_trimmed) && !self.disk.files.is_oldest_due() {
-            self.raft(now, In::Swept);
+            // One commit for all files that are due: those of a backlog would take the room of the newest records.
+            let due = if planted!(EachFileNoted) { 0 } else { self.disk.files.oldest_to_stay() - 1 };
+            self.raft(now, In::Trimmed(due.clamp(gone, committed)));
         }
         self.send_base_to_full(now);
         let has_begun = self.approach_base(now);

@@ -1,8 +1,11 @@
 //! Which voters a majority can count on, as this node sees them. What it shows, who should lead and whether the log is jammed all go by that.
 
+use alloc::vec::Vec;
+
 use super::{Other, Phase, Replicated, Told};
 use crate::replica::message::Message;
 use crate::replica::{Member, Replica};
+use crate::time::Instant;
 
 impl Replicated {
     /// Tells those that keep the same log which copy this is. Frames say that, too, but followers send each other none.
@@ -16,17 +19,41 @@ impl Replicated {
         }
     }
 
+    /// Whether the node of a member, which may be this one, has another copy. A follower that lags cannot say: its list may be years old.
+    pub(super) fn is_lost(&self, replica: &Replica, member: &Member) -> bool {
+        let said = || self.others.get(&member.node).filter(|other| other.is_up)?.copy;
+        let copy = if member.node == self.me { Some(replica.copy()) } else { said() };
+        let leader = || self.others.get(&replica.leader().filter(|_| replica.hears_leader())?);
+        let lags = |leader: &Other| {
+            (self.base.is_some() || replica.matched < leader.committed) && !planted!(OldListTrusted)
+        };
+        copy.is_some_and(|copy| copy != member.replica) && !leader().is_some_and(lags)
+    }
+
+    /// Tells a leader's replica of those. A new copy that is sent a BASE gives it no frame before it has the snapshots, which can take hours.
+    pub(super) fn report_lost(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let is_news = |it: &&Member| replica.is_leader() && self.is_lost(replica, it) && !replica.is_gone(it);
+        let lost = replica.members().list.iter().filter(is_news);
+        let lost = Vec::from_iter(lost.filter_map(|it| Some((it.node, self.others.get(&it.node)?.copy?))));
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        for (node, copy) in lost.into_iter().filter(|_| !planted!(LostUnreported)) {
+            replica.copy_of(node, copy);
+            replica.settle(now, &mut self.out);
+        }
+    }
+
     /// The node of another voter, if that *answers*: it is heard, has the copy that votes, and its disk does not hang. Any other is as good as away.
     pub(super) fn answering(&self, replica: &Replica, voter: &Member) -> Option<&Other> {
         let other = self.others.get(&voter.node).filter(|_| replica.hears(&voter.node))?;
-        let is_there = !other.standing.hangs && other.copy.is_none_or(|copy| copy == voter.replica);
+        let is_there = !other.standing.hangs && !self.is_lost(replica, voter);
         (is_there || planted!(JamUnseen)).then_some(other)
     }
 
     /// Whether a voter, which may be this node, would take the next record: it answers, has room, and can be given those before.
     pub(super) fn takes_records(&self, replica: &Replica, voter: &Member) -> bool {
         if voter.node == self.me {
-            return voter.replica == replica.copy() && !self.trimming.is_full();
+            return !self.is_lost(replica, voter) && !self.trimming.is_full();
         }
         self.answering(replica, voter).is_some_and(|it| !it.room.is_full() && !it.standing.told_starved)
     }
