@@ -315,8 +315,24 @@ impl Operator {
     /// These are to vote from now on.
     pub fn names(&mut self, voters: Vec<u32>) -> Outcome {
         let ids: Vec<EntityId> = voters.iter().map(|node| self.book.id(*node)).collect();
-        let status =
-            self.insists(&format!("for the voters {voters:?}"), move |log| log.members(ids.clone()))?;
+        let keeps_all = |node: &&u32| {
+            let Setup { keep, when_full, .. } = self.setup(**node);
+            keep.is_none() && when_full != WhenFull::Trim
+        };
+        let archives = || self.members.iter().filter(keeps_all).map(|node| voters.contains(node));
+        // One that has trimmed before may lack records that a member without a vote has. The call says so, and the voters are changed.
+        let may_lack = archives().any(|votes| votes) && archives().any(|votes| !votes);
+        let status = self.insists(&format!("for the voters {voters:?}"), move |log| {
+            let call = log.members(ids.clone());
+            async move {
+                match call.await {
+                    Err(error) if may_lack && error.to_string().contains("all old records") => {
+                        log.status().await
+                    }
+                    answer => answer,
+                }
+            }
+        })?;
         let now = self.machines(status.voters());
         let is_so = now.len() == voters.len() && now.iter().all(|node| voters.contains(node));
         self.judge(holds(is_so, || format!("asked: {voters:?} are said to vote, and {now:?} do")))?;
