@@ -218,6 +218,7 @@ bugs! {
     EachWriteTold: "each write of a commit is told to every follower, and answered",
     LostUnreported: "a voter that has lost its copy stays listed while it fetches snapshots",
     OldListTrusted: "a follower that lags says that voters have lost their copies, as its old list has others",
+    SentAgain: "a copy that takes the place of an emptier one is sent all records that this one lacked",
     PledgeMoves: "a node that is pledged to one founder goes over to a better one",
     ArchiveUnmissed: "voters are changed without a word though only a former one has the old records",
     UnmadeIgnored: "a new voter lacks no snapshot as long as nobody has made it",

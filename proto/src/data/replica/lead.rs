@@ -374,8 +374,13 @@ impl Replica {
 
     /// The copy that a node speaks for. What another one of it had does not count any more.
     pub(super) fn copy_of(&mut self, node: EntityId, replica: u64) -> Option<&mut Progress> {
+        let next = self.last().position + 1;
         let progress = self.lead.progress.get_mut(&node)?;
         if progress.replica != replica {
+            // It may have far more than the other one, and would take all of that again without a word.
+            if progress.replica != 0 && !planted!(SentAgain) {
+                (progress.next, progress.flow) = (next, Flow::Ask);
+            }
             (progress.replica, progress.matched, progress.common) = (replica, 0, None);
             progress.rounds = Rounds::default();
         }

@@ -393,8 +393,10 @@ impl Replicated {
         let applied = replica.kept.outline.at(self.disk.summary.applied);
         let is_in_term =
             applied.is_some_and(|place| place.term == replica.term()) || planted!(SubmittedEarly);
-        // After a crash the disk may not say how far readers had come. The first batch that fits does.
-        let is_told = replica.is_leader() || replica.matched > 0 || planted!(OpenedEarly);
+        // After a crash the disk may not say how far readers had come. The first batch that fits at its end does.
+        let said = replica.leader().and_then(|node| self.others.get(&node)).map_or(0, |it| it.committed);
+        let shown = said.min(self.jam.opened_at).min(replica.last().position).max(1);
+        let is_told = replica.is_leader() || replica.matched >= shown || planted!(OpenedEarly);
         self.is_founded && is_in_term && is_told && replica.leader().is_some() && !self.owes_note(replica)
     }
 

@@ -313,3 +313,32 @@ pub(super) fn old_lists(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// It has begun to fill an empty folder, and then gets its own back, or a backup of that. It is sent only what it lacks.
+pub(super) fn folder_returned(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    (0..12).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    let shown = crew.appends(3, Kind::Plain, 0)?;
+    crew.kills(3);
+    crew.copies(RECORDS, 3, DESK);
+    crew.wipes(3);
+    crew.folder(3, RECORDS).worsen(usize::MAX, &DiskFault::Slow(ms(200)));
+    let _opening = crew.begin_to_open(&[3], &|log| log)?;
+    crew.shows(1, "renewed: an empty copy is no voter", PATIENCE, &|it| it.voters().count() == 2)?;
+    crew.kills(3);
+    crew.folder(3, RECORDS).mend(usize::MAX);
+    crew.copies(RECORDS, DESK, 3);
+    crew.world.run_for(WATCH)?;
+    let (before, builder) = (crew.world.stats_between(1, 3).bytes, crew.builder(3)?);
+    let restores = crew.case([false, true]);
+    let (last, log) = crew.does(3, "opened: the log is", async move {
+        let log = if restores { builder.restore().await } else { builder.open().await };
+        log.map(|log| (log.last(), log))
+    })?;
+    crew.holds("kept: a copy opens with all that it has shown", last >= shown)?;
+    crew.has(3, log);
+    crew.shows(1, "healed: it votes again", PATIENCE, &|it| it.votes_heard() == 3)?;
+    let sent = crew.world.stats_between(1, 3).bytes - before;
+    crew.holds(&format!("renewed: it gets only what it lacks, and was sent {sent} bytes"), sent < 1 << 20)
+}

@@ -144,6 +144,7 @@ const ALL: &[(&str, Drill)] = &[
     ("many members append with names all at once", edges::crowd),
     ("a voter is filled again from a snapshot, and that takes long", copies::slow_refill),
     ("a voter that is filled again goes through old lists", copies::old_lists),
+    ("a voter gets its folder back while it is filled again", copies::folder_returned),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
