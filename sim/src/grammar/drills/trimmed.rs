@@ -61,7 +61,7 @@ pub(super) fn voter(crew: &mut Crew) -> Outcome {
     crew.folder(1, SNAPSHOTS).worsen(0, &fault);
     crew.open(&[2])?;
     if never_comes {
-        crew.patience += MINUTE;
+        crew.patience = MINUTE + 5 * WATCH;
         let (log, id) = (crew.log(2), crew.id(2));
         let call = async move { log.members([id]).await };
         return crew.fails(2, "state: no change is done while the new voter lacks it", call, |_| true);
@@ -79,7 +79,7 @@ pub(super) fn unseen(crew: &mut Crew) -> Outcome {
     crew.open_as(nodes, &|log| log.replicas(nodes.len()))?;
     let first = crew.files(1, RECORDS, "0").pop();
     while crew.files(1, RECORDS, "0").first() <= first.as_ref() {
-        crew.holds("room: a log that is only asked is trimmed", crew.world.now() < 2 * MINUTE)?;
+        crew.holds("room: a log that is only asked is trimmed", crew.world.now() < ms(100_000))?;
         let log = crew.log(1);
         _ = crew.on(1, "latest: a member gets it", async move { log.latest().await })?;
     }
@@ -143,7 +143,7 @@ pub(super) fn unmade(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.rests(1)?;
     crew.open(&[2])?;
-    crew.patience += MINUTE;
+    crew.patience = MINUTE + 5 * WATCH;
     let asks = crew.case([1, 2]);
     let (log, id) = (crew.log(asks), crew.id(2));
     let call = async move { log.members([id]).await };
