@@ -5,7 +5,7 @@ use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
-use crate::common::{MS, secs};
+use crate::common::{MS, hide, secs};
 use crate::lifetime::{LOG, open};
 use crate::neighbours::{restart, serve, write};
 
@@ -82,9 +82,7 @@ fn a_new_name_opens_on_a_member_that_has_trimmed_only_records_of_the_log_itself(
     all.append(0);
     let (log, asked) = (all.log(0), all.log(0));
     all.on(0, async move {
-        for _ in 0..1_200 {
-            asked.latest().await.unwrap();
-        }
+        hide(&asked, 1_200).await;
     });
     let _first = serve(&mut all, 0, &log, 7, 1).unwrap();
     all.run_for(secs(5));

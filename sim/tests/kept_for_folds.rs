@@ -9,8 +9,8 @@ use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
 use crate::common::tally::{KEEP, RECORD, Tally};
+use crate::common::{hide, secs};
 
 const LOG: &str = "node/net-logs/orders";
 const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
@@ -57,13 +57,11 @@ fn write(all: &mut Machines, n: usize) {
     all.run_for(secs(2));
 }
 
-/// Asks for the latest so often that the answers take several times what is kept.
-fn ask(all: &mut Machines) {
+/// Has so many conditions refused that the answers take several times what is kept.
+fn refuse(all: &mut Machines) {
     let log = all.log(0);
     all.on(0, async move {
-        for _ in 0..4_000 {
-            log.latest().await.expect("a majority");
-        }
+        hide(&log, 4_000).await;
     });
     all.run_for(secs(2));
 }
@@ -77,10 +75,10 @@ fn has_trimmed(all: &Machines, host: u32) {
 }
 
 #[test]
-fn a_log_with_a_fold_that_is_only_asked_for_the_latest_is_trimmed() {
+fn a_log_with_a_fold_that_only_refuses_conditions_is_trimmed() {
     let mut all = three();
     let fold = fold(&mut all, 1);
-    ask(&mut all);
+    refuse(&mut all);
     (0..3).for_each(|host| has_trimmed(&all, host));
     open(&mut all, [3]);
     assert_eq!(count(&mut all, 3), 3);
@@ -101,7 +99,7 @@ fn a_watch_of_each_change_ends_with_a_fold_that_has_passed_hidden_records() {
     let fold = fold(&mut all, 1);
     let watch = fold.watch(|count| count.0);
     let mut each = all.on(1, async move { watch.each().await.expect("there is a state") });
-    ask(&mut all);
+    refuse(&mut all);
     all.on(1, async move {
         assert_eq!(each.next().await, Ok(3));
         fold.close().await;
@@ -110,11 +108,11 @@ fn a_watch_of_each_change_ends_with_a_fold_that_has_passed_hidden_records() {
 }
 
 #[test]
-fn a_log_with_events_that_is_only_asked_for_the_latest_is_trimmed() {
+fn a_log_with_events_that_only_refuses_conditions_is_trimmed() {
     let mut all = three();
     let (mesh, log) = (all.node(1), all.log(1));
     let _plant = all.on(1, async move { mesh.channel("plant/*").on(&log).open().await.expect("it opens") });
-    ask(&mut all);
+    refuse(&mut all);
     (0..3).for_each(|host| has_trimmed(&all, host));
 }
 

@@ -17,7 +17,7 @@ use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
-use crate::common::{MS, secs, warnings};
+use crate::common::{MS, hide, secs, warnings};
 use crate::holes::elect;
 use crate::mended::{LOG, names};
 use crate::neighbours::write;
@@ -398,9 +398,7 @@ fn a_remote_reader_gets_past_more_hidden_records_than_one_call_can_read() {
         // The files stay for this state, and are small: so it takes many reads.
         log.fold::<Tally<false>>().await.unwrap().close().await;
         let first = log.append("first").unwrap().await.unwrap();
-        for _ in 0..2_000 {
-            log.latest().await.unwrap();
-        }
+        hide(&log, 2_000).await;
         log.append("second").unwrap().await.unwrap();
         log.close().await;
         first
@@ -426,9 +424,7 @@ fn readers_hear_of_what_is_trimmed_after_they_began_whoever_has_read_before() {
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));
     let log = all.log(0);
     all.on(0, async move {
-        for _ in 0..80 {
-            log.latest().await.unwrap();
-        }
+        hide(&log, 80).await;
         // The others begin behind what this one has passed.
         rt::timeout(100 * MS, log.tail(Start::Oldest).next()).await.unwrap_err();
         let (mut waiting, late) = (log.tail(Start::Oldest), log.tail(Start::Oldest));
@@ -468,9 +464,7 @@ fn a_channel_that_has_begun_behind_hidden_records_outlives_a_restart() {
         all.open([0], |log| log.voters([id(0)]).keep(KEEP));
         let (mesh, log) = (all.node(0), all.log(0));
         let channel = all.on(0, async move {
-            for _ in 0..asks {
-                log.latest().await.unwrap();
-            }
+            hide(&log, asks).await;
             let channel = mesh.channel("plant/*").on(&log).open().await.unwrap();
             channel.publish("plant/7", &asks).unwrap();
             channel.stored().await.unwrap();

@@ -248,7 +248,7 @@ class Vectors(unittest.TestCase):
 
         made = {
             "always": submit(b"\0", 0xA7),
-            "latest": submit(b"\1" + little(2**64 - 1, 8), 0xA7),
+            "barrier": submit(b"\1" + little(2**64 - 1, 8), 0xA7),
             "named": submit(b"\2" + little(9, 8), 2**63 + 0x33),
         }
         self.same("Submissions", made)

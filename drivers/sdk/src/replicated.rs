@@ -573,12 +573,18 @@ impl ReplicatedLog {
     /// Waits until this node has every record that was confirmed to anybody before this call; the position of the last one. A state
     /// [through](crate::fold::Folded::through) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
     ///
-    /// It takes as long as a record does, however many ask, and waits while there is no majority. Dropping the future has no effect.
+    /// It writes nothing, and takes a round trip to the leader and one from there to a majority; twice that if others are asking. It waits
+    /// while there is no majority, and for the outcome of what this node has appended before. Dropping the future has no effect.
     pub async fn latest(&self) -> Result<u64, LogError> {
         if net_proto::planted!(LatestLocal) {
             return Ok(self.last());
         }
         self.group.latest().await
+    }
+
+    /// The same by a record: see [`Group::barrier`].
+    pub(crate) async fn barrier(&self) -> Result<u64, LogError> {
+        self.group.barrier().await
     }
 
     /// A new name for one [`Self::append_once`]. Take it shortly before: the records that come in between may have to be read.
@@ -706,7 +712,7 @@ impl ReplicatedLog {
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         // The leader takes no wish of a member that lags, and nothing would show here that it has not.
         if node != self.mesh.id() && self.status().leader == Some(node) {
-            self.latest().await?;
+            self.barrier().await?;
         }
         let can = |status: &Status| status.voters().any(|voter| voter == node);
         let status =
@@ -746,12 +752,13 @@ impl ReplicatedLog {
     /// A status of which this holds, once its list of members is committed. That is the newest list, which another leader may take back,
     /// and write again: only a later record of the same leader proves it.
     async fn agreed(&self, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
-        let latest = || async { if net_proto::planted!(ChangedEarly) { Ok(0) } else { self.latest().await } };
+        let barrier =
+            || async { if net_proto::planted!(ChangedEarly) { Ok(0) } else { self.barrier().await } };
         // The list of a copy that lags may have been replaced long ago.
-        latest().await?;
+        barrier().await?;
         loop {
             let status = self.group.until(|status| status.is_current && is(status)).await?;
-            latest().await?;
+            barrier().await?;
             if self.status().term == status.term {
                 return Ok(status);
             }
@@ -762,7 +769,7 @@ impl ReplicatedLog {
         // That it seems so already proves nothing: this copy may lag, or the lead be on its way to another node.
         if is(&self.status()) {
             self.group.wish(wish.clone());
-            self.latest().await?;
+            self.barrier().await?;
         }
         loop {
             self.group.wish(wish.clone());

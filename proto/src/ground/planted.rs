@@ -167,6 +167,9 @@ bugs! {
     MatchedStays: "a follower takes the records that it had in common with one leader for those of the next",
     LongestWins: "a replica votes for a longer log, though that ends in an earlier term",
     CommitUnmatched: "a follower commits as far as its leader has, also records that the leader does not have",
+    ReadUnchecked: "a leader answers a read without asking whether it still leads",
+    ReadEarly: "a leader answers a read before it knows what earlier leaders have committed",
+    EchoReused: "what a voter has said before a read came counts for it",
     // From here on of what members of such logs append: see `of_writers`.
     SubmittedTwice: "a leader appends again what a writer sends again over a new link",
     SubmittedEarly: "a writer turns to a new leader before it knows what the old one committed",

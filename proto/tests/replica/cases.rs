@@ -6,19 +6,23 @@ use net_proto::time::Instant;
 
 use super::exhaust::Fault::{self, Crash, Cut, Doubt, Wipe};
 use super::exhaust::Sight::{
-    self, Committed, Elected, FrameLost, OtherVoters, Replaced, Rivals, TwoLead, WriteLost,
+    self, Answered, Committed, Elected, FrameLost, OtherVoters, Replaced, Rivals, TwoLead, WriteLost,
 };
 use super::exhaust::{Case, Limits};
 use super::node::id;
 use super::orders::{State, Step};
-use super::stories::{at_rest, with_a_record, with_two_ends, without_a_leader};
+use super::stories::{at_rest, with_a_record, with_an_untold_commit, with_two_ends, without_a_leader};
 
 const ANY: &[Fault] = &[Crash, Cut, Doubt, Wipe];
 /// What becomes of a leader that others replace.
 const OUSTED: &[Sight] = &[Elected, TwoLead, Replaced, Committed];
 
 const fn limits(timers: [u8; 3], records: u8, faults: u8, kinds: &'static [Fault]) -> Limits {
-    Limits { timers, records, faults, kinds }
+    Limits { timers, records, reads: [0; 3], faults, kinds }
+}
+
+const fn reading(reads: [u8; 3], limits: Limits) -> Limits {
+    Limits { reads, ..limits }
 }
 
 fn case(name: &'static str, start: State, limits: Limits, sights: &'static [Sight]) -> Case {
@@ -43,6 +47,24 @@ pub fn small() -> Vec<Case> {
             &[OtherVoters, Replaced],
         ),
         case("one voter stays", demoting(&[1, 2]), limits([0; 3], 1, 1, &[Crash]), &[OtherVoters, WriteLost]),
+        case(
+            "old leader reads",
+            passed_over(),
+            reading([2, 0, 0], limits([0; 3], 0, 0, &[])),
+            &[Answered, TwoLead],
+        ),
+        case(
+            "new leader reads",
+            succeeded(),
+            reading([0, 1, 0], limits([0; 3], 0, 0, &[])),
+            &[Answered, Elected],
+        ),
+        case(
+            "follower reads",
+            at_rest(),
+            reading([0, 0, 2], limits([0; 3], 1, 1, &[Crash, Cut])),
+            &[Answered, Committed, FrameLost],
+        ),
     ]
 }
 
@@ -79,6 +101,21 @@ fn standing(nodes: &[usize]) -> State {
 fn doubted() -> State {
     let mut state = with_a_record();
     (1..3).for_each(|node| state.feed(node, In::Silent(id(0))));
+    state
+}
+
+/// Node 0 leads, but the others take it for silent, and node 1 has asked for their votes.
+fn passed_over() -> State {
+    let mut state = at_rest();
+    (1..3).for_each(|node| state.feed(node, In::Silent(id(0))));
+    state.wake(1);
+    state
+}
+
+/// Node 1 has a record of which it has not heard that it is committed, and has asked for the votes.
+fn succeeded() -> State {
+    let mut state = with_an_untold_commit();
+    state.wake(1);
     state
 }
 

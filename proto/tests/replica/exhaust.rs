@@ -49,6 +49,8 @@ pub struct Limits {
     pub timers: [u8; NODES],
     /// A leader gets a record.
     pub records: u8,
+    /// For each node: it begins a read.
+    pub reads: [u8; NODES],
     /// Faults in all,
     pub faults: u8,
     /// and their kinds.
@@ -74,6 +76,8 @@ pub enum Sight {
     FrameLost,
     /// A node learns that other copies vote.
     OtherVoters,
+    /// A read is answered.
+    Answered,
 }
 
 /// Where a search begins, how far it goes, and what it has to come across.
@@ -91,6 +95,7 @@ enum Event {
     Synced(u8),
     Timer(u8),
     Record(u8),
+    Read(u8),
     Crash(u8),
     Wipe(u8),
     Cut(u8, u8),
@@ -107,6 +112,7 @@ enum Input {
     Timer,
     /// Which one.
     Record(u8),
+    Read(u8),
     Crash,
     Wipe,
     Down(u8),
@@ -133,6 +139,7 @@ struct State {
     promises: u32,
     timers: [u8; NODES],
     records: u8,
+    reads: [u8; NODES],
 }
 
 /// Several times as fast as the usual one in a build for tests.
@@ -272,6 +279,7 @@ impl<'a> Search<'a> {
             promises: search.promises.number(start.promises),
             timers: case.limits.timers,
             records: case.limits.records,
+            reads: case.limits.reads,
         };
         search.states.number(state);
         search
@@ -336,7 +344,10 @@ impl<'a> Search<'a> {
             Input::Wipe => node.wipe(NEW_COPY),
             _ => {}
         }
-        let mut effects = node.act(&mut promises, |replica, out| self.tell(replica, input, out));
+        let mut effects = match input {
+            Input::Read(which) => node.read(&mut promises, Instant::ZERO, which.into()),
+            _ => node.act(&mut promises, |replica, out| self.tell(replica, input, out)),
+        };
         let mut sent: [Vec<Vec<u8>>; NODES] = Default::default();
         while !effects.is_empty() {
             for effect in std::mem::take(&mut effects) {
@@ -353,6 +364,9 @@ impl<'a> Search<'a> {
         let is_replaced = |at: u64| node.view.at(at).is_some_and(|record| before.view.at(at) != Some(record));
         if matches!(input, Input::Frame(..)) && (1..=before.view.last()).any(is_replaced) {
             self.sights.insert(Sight::Replaced);
+        }
+        if matches!(input, Input::Frame(..)) && before.read.is_some() && node.read.is_none() {
+            self.sights.insert(Sight::Answered);
         }
         if input == Input::Crash && !before.writes.is_empty() {
             self.sights.insert(Sight::WriteLost);
@@ -381,7 +395,7 @@ impl<'a> Search<'a> {
                 _ = replica.append(Instant::ZERO, [record(2_000 + u64::from(which))].into(), out);
                 return;
             }
-            Input::Crash | Input::Wipe => return,
+            Input::Crash | Input::Wipe | Input::Read(_) => return,
         };
         replica.handle(Instant::ZERO, input, out);
     }
@@ -410,6 +424,9 @@ impl<'a> Search<'a> {
             }
             if leads && state.records > 0 {
                 self.step(from, Event::Record(node));
+            }
+            if state.reads[at] > 0 {
+                self.step(from, Event::Read(node));
             }
             leaders += u8::from(leads);
         }
@@ -462,6 +479,11 @@ impl<'a> Search<'a> {
                 let input = Input::Record(state.records);
                 self.feed(&mut state, node, input);
             }
+            Event::Read(node) => {
+                state.reads[usize::from(node)] -= 1;
+                let input = Input::Read(state.reads[usize::from(node)]);
+                self.feed(&mut state, node, input);
+            }
             Event::Crash(node) | Event::Wipe(node) => {
                 let input = if matches!(event, Event::Wipe(_)) { Input::Wipe } else { Input::Crash };
                 self.feed(&mut state, node, input);
@@ -483,7 +505,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Faults end, and all hear each other: somebody has to lead, and to commit a record.
+    /// Faults end, and all hear each other: somebody has to lead, to commit a record, and to answer all reads.
     fn recover(&self, state: &State) {
         let mut all = self.case.start.clone();
         (all.links, all.promises) = (Default::default(), self.promises[state.promises].clone());
@@ -501,6 +523,7 @@ impl<'a> Search<'a> {
         all.record(leader);
         all.agree();
         assert!(all.promises.last() > before, "nothing is committed once faults ended");
+        assert!(all.nodes.iter().all(|node| node.read.is_none()), "a read is never answered");
     }
 
     /// Notes what the parts of all states show, and fails if the case has missed something.

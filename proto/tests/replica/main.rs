@@ -1,5 +1,5 @@
 //! What nodes that keep a log together promise, whatever breaks: one leader a term, one record at a position of a term, nothing that
-//! was committed is lost, and once all is well somebody leads.
+//! was committed is lost or missed by a read, and once all is well somebody leads.
 // Which bug is planted is a setting of the process, so one test tries all, and the others are not run beside it.
 #![cfg_attr(feature = "planted", allow(dead_code))]
 
@@ -94,6 +94,9 @@ fn planted_bugs_are_found() {
         (Bug::WipedVotes, "record"),
         (Bug::LearnerCounted, "one voter stays"),
         (Bug::HandOverStays, "hand-over"),
+        (Bug::ReadUnchecked, "old leader reads"),
+        (Bug::EchoReused, "old leader reads"),
+        (Bug::ReadEarly, "new leader reads"),
     ] {
         let case = cases.iter().find(|case| case.name == name).expect("a case");
         choose(bug);

@@ -7,6 +7,7 @@ use net_proto::bus::mesh::Run;
 use net_proto::codec::Wire;
 use net_proto::identity::EntityId;
 use net_proto::replica::{In, Kept, Out, Replica, Write};
+use net_proto::time::Instant;
 
 /// The number of the log.
 const LOG: u64 = 7;
@@ -164,13 +165,15 @@ pub struct Node {
     pub synced: Disk,
     /// and what is not.
     pub writes: VecDeque<Write>,
+    /// How far anybody had committed when the read began that it waits for.
+    pub read: Option<u64>,
 }
 
 impl Node {
     pub fn open(me: usize, disk: Disk) -> Self {
         let kept = Kept::decode_exact(&disk.kept).expect("what it wrote");
         let replica = Replica::open(LOG, id(me), kept, disk.base, disk.last()).expect("a whole log");
-        Self { me, replica, view: disk.clone(), synced: disk, writes: VecDeque::new() }
+        Self { me, replica, view: disk.clone(), synced: disk, writes: VecDeque::new(), read: None }
     }
 
     /// Lets something happen to it.
@@ -200,7 +203,18 @@ impl Node {
         if self.replica.is_leader() {
             promises.lead(self.replica.term(), self.me, &self.view);
         }
+        if let Some(index) = self.replica.read_index() {
+            let (due, node) = (self.read.take().expect("it has asked"), self.me);
+            assert!((due..=promises.last()).contains(&index), "node {node} reads {index} after {due}");
+            self.replica.end_read();
+        }
         effects
+    }
+
+    /// It begins a read, in the place of the one before.
+    pub fn read(&mut self, promises: &mut Promises, now: Instant, number: u64) -> Vec<Effect> {
+        self.read = Some(promises.last());
+        self.act(promises, |replica, out| replica.read(now, number, out))
     }
 
     /// The oldest write is durable. The replica has to hear of it.
@@ -229,6 +243,6 @@ impl Hash for Node {
             disk.kept.hash(state);
             disk.records.iter().for_each(|(term, run)| (term, run.seq).hash(state));
         }
-        self.writes.len().hash(state);
+        (self.writes.len(), self.read).hash(state);
     }
 }

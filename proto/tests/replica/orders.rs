@@ -73,7 +73,18 @@ impl State {
     }
 
     pub fn act(&mut self, node: usize, act: impl FnOnce(&mut Replica, &mut Vec<Out>)) {
-        for effect in self.nodes[node].act(&mut self.promises, act) {
+        let effects = self.nodes[node].act(&mut self.promises, act);
+        self.carry_out(node, effects);
+    }
+
+    /// A node begins a read.
+    pub fn read(&mut self, node: usize, number: u64) {
+        let effects = self.nodes[node].read(&mut self.promises, Instant::ZERO, number);
+        self.carry_out(node, effects);
+    }
+
+    fn carry_out(&mut self, node: usize, effects: Vec<Effect>) {
+        for effect in effects {
             match effect {
                 Effect::Send(to, bytes) => self.links[node][to].push_back(bytes),
                 Effect::Write => {}

@@ -227,8 +227,44 @@ pub fn a_hand_over_ends() {
     state.agree();
 }
 
+/// A leader is asked when another one has committed more. The answer to its last CHECK is still on its way.
+pub fn an_old_leader_answers_no_read() {
+    let mut state = at_rest();
+    state.read(0, 1);
+    state.step(Step::Frame(0, 1));
+    (1..3).for_each(|node| state.feed(node, In::Silent(id(0))));
+    assert!(elect(&mut state, 1, 2, &[1, 2]));
+    talk(&mut state, [1, 2], &[1, 2], |_| false);
+    state.read(0, 2);
+    state.step(Step::Frame(1, 0));
+    assert!(leads(&state, 0) && state.nodes[0].read.is_some());
+    state.agree();
+    assert_eq!(state.nodes[0].read, None);
+}
+
+/// Node 0 has committed a record with node 1, and has started again before it could say so.
+pub fn with_an_untold_commit() -> State {
+    let mut state = with_a_record();
+    for step in [Step::Synced(0), Step::Frame(0, 1), Step::Synced(1), Step::Frame(1, 0)] {
+        state.step(step);
+    }
+    assert!(state.nodes[1].replica.committed() < state.promises.last());
+    state.crash(0, false);
+    state
+}
+
+/// A majority is in the term of a leader whose first record is on no disk yet.
+pub fn a_new_leader_answers_a_read_only_behind_its_first_record() {
+    let mut state = with_an_untold_commit();
+    assert!(elect(&mut state, 1, 2, &[1, 2]));
+    state.read(1, 1);
+    talk(&mut state, [1, 2], &[], |_| false);
+    state.agree();
+    assert_eq!(state.nodes[1].read, None);
+}
+
 /// All of them.
-pub const ALL: [fn(); 10] = [
+pub const ALL: [fn(); 12] = [
     what_matched_one_leader_does_not_match_the_next,
     a_longer_log_of_an_earlier_term_is_behind,
     a_follower_commits_only_what_matches,
@@ -239,4 +275,6 @@ pub const ALL: [fn(); 10] = [
     who_learns_does_not_count,
     who_is_to_vote_stands,
     a_hand_over_ends,
+    an_old_leader_answers_no_read,
+    a_new_leader_answers_a_read_only_behind_its_first_record,
 ];

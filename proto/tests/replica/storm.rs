@@ -127,6 +127,10 @@ impl World {
     fn act(&mut self, node: usize, act: impl FnOnce(&mut Replica, Instant, &mut Vec<Out>)) {
         let now = at(self.now);
         let effects = self.nodes[node].act(&mut self.promises, |replica, out| act(replica, now, out));
+        self.carry_out(node, effects);
+    }
+
+    fn carry_out(&mut self, node: usize, effects: Vec<Effect>) {
         let life = self.lives[node];
         for effect in effects {
             match effect {
@@ -251,6 +255,16 @@ impl World {
         }
     }
 
+    /// Each node begins a read, unless it waits for one.
+    fn read(&mut self) {
+        for node in 0..NODES {
+            if self.nodes[node].read.is_none() {
+                let effects = self.nodes[node].read(&mut self.promises, at(self.now), self.count);
+                self.carry_out(node, effects);
+            }
+        }
+    }
+
     fn fault(&mut self) {
         let one = self.random.below(NODES as u64) as usize;
         let other = (one + 1 + self.random.below(NODES as u64 - 1) as usize) % NODES;
@@ -335,6 +349,7 @@ impl World {
             }
             Event::Append => {
                 self.append();
+                self.read();
                 let delay = self.pick(&[5, 30, 150]);
                 self.after(delay, Event::Append);
             }
@@ -456,7 +471,7 @@ fn end(mut world: World) -> (usize, u64) {
             members.list.iter().find(|member| member.node == *node).expect("who should be a member is one");
         assert_eq!(member.votes, *votes);
         let node = &world.nodes[super::node::place(*node)];
-        assert_eq!(node.replica.copy(), member.replica);
+        assert_eq!((node.replica.copy(), node.read), (member.replica, None));
         assert_eq!(node.replica.committed(), leader.replica.last().position);
         assert!(node.synced.last() == leader.synced.last() && world.promises.are_in(&node.synced));
     }

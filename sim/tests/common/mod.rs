@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use net_proto::node::Command;
 use net_proto::stream::Mode;
+use net_sdk::log::{Log, LogError, Refused};
 use net_sim::traffic::{Flow, MARKER, Station};
 use net_sim::{Failure, LinkConfig, Sim, World, ensure};
 
@@ -19,6 +20,14 @@ pub const MS: Duration = Duration::from_millis(1);
 
 pub const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
+}
+
+/// Has a replicated log write so many records that no reader sees, one in a commit: each refuses a condition.
+pub async fn hide(log: &Log, records: usize) {
+    for _ in 0..records {
+        let outcome = log.append_if(u64::MAX, "").expect("there is room").await;
+        assert!(matches!(outcome, Err(LogError::Refused(Refused::Changed(_)))), "{outcome:?}");
+    }
 }
 
 /// A world with real ciphers that watches for plaintext on the wire.

@@ -349,7 +349,7 @@ impl Keeper {
         };
         let has_snapshot = self.load(reading, None).await?;
         let since = rt::now();
-        let end = rt::first(self.log.latest(), self.jammed(age)).await;
+        let end = rt::first(self.log.barrier(), self.jammed(age)).await;
         reading.is_early = end.is_err();
         let end = end.unwrap_or_else(|()| Ok(self.log.last()))?;
         if let Some(checkpoint) = reading.checkpoint.as_mut().filter(|_| age == Age::Old)
@@ -373,7 +373,7 @@ impl Keeper {
         let is_fragile = !self.shelf.is_secure(&self.fold);
         if !reading.is_early && (is_fragile || !has_snapshot && (self.shelf.every.is_some() || is_first)) {
             // For those that were removed meanwhile.
-            self.catch_up(reading, age, self.log.latest().await?).await?;
+            self.catch_up(reading, age, self.log.barrier().await?).await?;
             // Only a snapshot behind its end takes the place of a note that the name is needed again.
             let hidden = is_fragile.then(|| self.shelf.group.hides(reading.at, reading.at).now_or_never());
             if let Some(further) = hidden {
@@ -416,7 +416,7 @@ impl Keeper {
         let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
             if is_early {
-                self.log.latest().await?;
+                self.log.barrier().await?;
             }
             self.watch(Some(&given), Some(&was_slow)).await
         };
@@ -686,7 +686,7 @@ impl Keeper {
 
     /// Waits until the plane was `given` all that is committed now. The position of that.
     async fn has_latest(&self, given: Option<&AtomicU64>) -> Result<u64, LogError> {
-        let end = self.log.latest().await?;
+        let end = self.log.barrier().await?;
         while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
             pause(&self.log.mesh, AGAIN).await;
         }

@@ -111,7 +111,7 @@ impl Rescue {
             let mut pause = AGAIN;
             loop {
                 if shelf.group.status().committed < next {
-                    _ = shelf.group.latest().await;
+                    _ = shelf.group.barrier().await;
                 }
                 shelf.make(&fold, next..next + 1, Losses::only(next..next + 1)).await;
                 rt::sleep(pause).await;

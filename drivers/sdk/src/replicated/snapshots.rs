@@ -465,7 +465,7 @@ impl Keeper {
                 if through > self.group.status().committed {
                     // No snapshot could replace that note before the log has come so far.
                     let group = self.group.clone();
-                    drop(rt::spawn(rt::timeout(AGAIN, async move { group.latest().await })));
+                    drop(rt::spawn(rt::timeout(AGAIN, async move { group.barrier().await })));
                 }
                 // It asks again and again while the disk is full, which may also have held up a note that it is forgotten.
                 self.own.retain(|own| own.name != name);

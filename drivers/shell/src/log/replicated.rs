@@ -74,9 +74,12 @@ pub(super) struct Desk {
     pub(super) names: Names,
     /// By the sequence of a receipt: what it will say.
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
-    /// The last sequence that was seen committed or refused, and the one that this has to reach for those who wait for the latest.
+    /// The last sequence that was seen committed or refused, and the one that this has to reach for those who wait at a barrier.
     decided: u64,
     awaited: u64,
+    /// How often the latest was asked for, and how many of those the copy has answered.
+    questions: u64,
+    latest: u64,
     /// Position of the last record that readers see.
     pub(super) last: u64,
     /// What the copy has set aside, and how many records those were when it last had a leader.
@@ -149,7 +152,7 @@ impl Desk {
         self.outbox.durable()
     }
 
-    /// How many records wait for their outcome. Those behind the last of a caller only ask for the latest.
+    /// How many records wait for their outcome. Those behind the last of a caller are only barriers.
     fn unsettled(&self) -> u64 {
         self.taken.saturating_sub(self.settled())
     }
@@ -170,7 +173,7 @@ impl Desk {
 
     /// The next batch, cut where records have a condition.
     fn take(&mut self) -> Vec<Submission> {
-        // One record answers all who have asked for the latest before it was appended. If none is coming, it is one with a condition that
+        // One record is the barrier of all who have asked for one before it was appended. If none is coming, it is one with a condition that
         // cannot hold. Without room for that, the next batch finds some.
         let is_coming = self.outbox.last() >= self.awaited.max(self.outbox.durable() + 1);
         if self.decided < self.awaited && !is_coming {
@@ -301,15 +304,35 @@ impl Group {
         self.when(|state, _| (state.tail.durable() >= position).then_some(())).await
     }
 
-    /// Waits until this copy has every record that was confirmed to anybody before this call; the position of the last one. Fails when the
-    /// log is closed. All who ask at a time share one record, so dropping the future leaves no work behind.
+    /// Waits until this copy has every record that was confirmed to anybody before this call, and those that were appended here have their
+    /// outcome; the position of the last one. Fails when the log is closed. All who ask at a time share one question, so dropping the future
+    /// leaves no work behind.
     pub async fn latest(&self) -> Result<u64, LogError> {
-        let mut next = None;
-        if !lock(&self.0.state).is_closing {
-            self.tell(|desk| desk.awaited = *next.insert(desk.outbox.last() + 1));
-        }
-        let Some(next) = next else { return Err(lock(&self.0.state).end().unwrap_or(LogError::Closed)) };
+        let (question, own) = self.ask(|desk| {
+            desk.questions += 1;
+            (desk.questions, desk.taken)
+        })?;
+        self.when(move |_, desk| (desk.latest >= question && desk.settled() >= own).then_some(desk.last))
+            .await
+    }
+
+    /// The same by a record that no reader sees, unless another one is on its way. So it also proves that the log can be written, that its end has moved,
+    /// and that all is committed which its leader had before: also a list of members.
+    pub async fn barrier(&self) -> Result<u64, LogError> {
+        let next = self.ask(|desk| {
+            desk.awaited = desk.outbox.last() + 1;
+            desk.awaited
+        })?;
         self.when(move |_, desk| (desk.decided >= next).then_some(desk.last)).await
+    }
+
+    /// As [`Self::tell`], but it fails once the log is being closed.
+    fn ask<T>(&self, change: impl FnOnce(&mut Desk) -> T) -> Result<T, LogError> {
+        let mut found = None;
+        if !lock(&self.0.state).is_closing {
+            self.tell(|desk| found = Some(change(desk)));
+        }
+        found.ok_or_else(|| lock(&self.0.state).end().unwrap_or(LogError::Closed))
     }
 
     /// Waits until `look` finds something. Fails when the log has ended.
@@ -495,6 +518,8 @@ impl Log {
             outcomes: BTreeMap::new(),
             decided: 0,
             awaited: 0,
+            questions: 0,
+            latest: 0,
             last: 0,
             aside: Vec::new(),
             warned: 0,
@@ -539,6 +564,7 @@ impl Log {
             until: None,
             overdue: 0,
             asked: 0,
+            questions: 0,
         };
         let over = Over(shared.clone());
         // The storage works on other threads: a disk that hangs must not keep this task from giving up the lead.
@@ -572,6 +598,7 @@ struct Task {
     until: Option<Instant>,
     /// What the desk had counted when it was last emptied.
     asked: u64,
+    questions: u64,
     /// Bytes that a fold held back at the last warning.
     overdue: u64,
 }
@@ -731,6 +758,7 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
+        let is_asked = mem::replace(&mut self.questions, desk.questions) < desk.questions;
         let (stays, is_settled) = (mem::take(&mut desk.stays), desk.unsettled() == 0);
         if desk.ready.is_empty() && self.copy.has_room() {
             desk.ready = desk.take().into();
@@ -769,6 +797,9 @@ impl Task {
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
+        if is_asked {
+            self.copy.ask_latest(now, self.questions);
+        }
         if is_closing {
             self.until.get_or_insert(now + LINGER);
         }
@@ -855,6 +886,7 @@ impl Task {
                     state.tail.committed(run);
                 }
                 Told::Settled(run, outcome) => desk.settle(run, outcome),
+                Told::Latest(question) => desk.latest = question,
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
                 Told::Offers(offers) => desk.offers = offers,

@@ -22,9 +22,8 @@ impl Replica {
         if term < self.kept.term {
             // Who leads or stands in a term that is over has to hear that; it would never win against who has a later one.
             // A leader has told its followers, who would take this for the end of its own lead.
-            if matches!(say, Say::Batch { .. } | Say::Base { .. } | Say::Vote { .. } | Say::Lead)
-                && !self.lead.progress.contains_key(&from)
-            {
+            let leads = matches!(say, Say::Batch { .. } | Say::Base { .. } | Say::Check { .. } | Say::Lead);
+            if (leads || matches!(say, Say::Vote { .. })) && !self.lead.progress.contains_key(&from) {
                 self.say(from, Say::Over, out);
             }
             return;
@@ -57,7 +56,10 @@ impl Replica {
                 }
             }
             // Of one term nobody else leads.
-            Say::Batch { .. } | Say::Base { .. } if self.is_leader() => {}
+            Say::Batch { .. } | Say::Base { .. } | Say::Check { .. } if self.is_leader() => {}
+            Say::Check { round } => self.say(from, Say::Echo { round }, out),
+            Say::Echo { round } => self.lead.reads.echo(from, replica, round),
+            Say::Index { number, position } => self.answered(number, position),
             Say::Batch { before, committed, term, runs } => {
                 self.follow(Some(from));
                 if term == self.kept.term && self.has(before) {
@@ -73,7 +75,10 @@ impl Replica {
                 self.begin_anew(now, at, visible.min(at.position), (listed, members), out);
             }
             // It believes that this node leads.
-            Say::Ack { .. } | Say::Fork { .. } if !self.is_leader() => self.say(from, Say::Over, out),
+            Say::Ack { .. } | Say::Fork { .. } | Say::Read { .. } if !self.is_leader() => {
+                self.say(from, Say::Over, out)
+            }
+            Say::Read { number } => self.lead.reads.take(from, number),
             Say::Ack { durable } => {
                 self.await_successor(now, from);
                 self.acknowledged(from, replica, durable);
@@ -91,6 +96,7 @@ impl Replica {
             self.stop(out);
         }
         self.follow(None);
+        self.read_again();
     }
 
     pub(super) fn follow(&mut self, leader: Option<EntityId>) {

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::kept::{MAX_LISTED, Member, Members, Place, Policy};
+use super::read::Reads;
 use super::{MAX_MEMBERS, MAX_VOTERS, Out, Pace, Refused, Replica, Say, wire};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -23,6 +24,7 @@ pub(super) struct Lead {
     pub begins: u64,
     pub progress: BTreeMap<EntityId, Progress>,
     pub moving: Option<Moving>,
+    pub reads: Reads,
     /// The copy without which it has last [tried](Replica::untried) the other voters, for as long as that is gone.
     pub tried: Option<u64>,
 }
@@ -268,6 +270,7 @@ impl Replica {
         for node in self.lead.progress.keys().copied().collect::<Vec<_>>() {
             self.feed(node, out);
         }
+        self.serve_reads(out);
         self.let_go(out);
     }
 
@@ -408,6 +411,13 @@ impl Replica {
         }
     }
 
+    /// The greatest number that a majority has reached, of one for each voter.
+    pub(super) fn of_majority(&self, numbers: impl Iterator<Item = u64>) -> u64 {
+        let mut numbers = Vec::from_iter(numbers);
+        numbers.sort_unstable_by(|a, b| b.cmp(a));
+        numbers.get(self.members().voters().count() / 2).copied().unwrap_or(0)
+    }
+
     /// Commits what a majority of the voters has on disk.
     fn count(&mut self, out: &mut Vec<Out>) {
         let durable = |member: &Member| {
@@ -419,11 +429,8 @@ impl Replica {
                 .filter(|progress| progress.replica == member.replica)
                 .map_or(0, |progress| progress.matched)
         };
-        let members = self.members();
-        let counted = members.list.iter().filter(|member| member.votes || planted!(LearnerCounted));
-        let mut copies: Vec<u64> = counted.map(durable).collect();
-        copies.sort_unstable_by(|a, b| b.cmp(a));
-        let Some(position) = copies.get(members.voters().count() / 2).copied() else { return };
+        let counted = self.members().list.iter().filter(|member| member.votes || planted!(LearnerCounted));
+        let position = self.of_majority(counted.map(durable));
         // A record of an earlier term may still be replaced, on however many disks it is: until one of this term stands behind it.
         let is_own = self.kept.outline.at(position).is_some_and(|place| place.term == self.kept.term);
         if is_own || planted!(OldTermCounted) {

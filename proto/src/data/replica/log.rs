@@ -12,6 +12,7 @@ mod failure;
 mod feed;
 mod jam;
 mod join;
+mod latest;
 mod mend;
 mod pull;
 mod steer;
@@ -48,6 +49,7 @@ use archives::Extent;
 use base::Base;
 use feed::Feed;
 use jam::Jam;
+use latest::Questions;
 use mend::Mending;
 use pull::Pulls;
 use steer::{Standing, Steering};
@@ -93,6 +95,8 @@ pub enum Told {
     Committed(Run),
     /// What became of the submission with these records.
     Settled(Run, Outcome),
+    /// Readers have been told all that was committed, anywhere, when [`Replicated::ask_latest`] was given this number.
+    Latest(u64),
     /// An answer to [`Replicated::read`].
     Page(Page),
     /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
@@ -199,6 +203,7 @@ pub struct Replicated {
     steering: Steering,
     outbox: Outbox,
     intake: Intake,
+    questions: Questions,
     /// Records of whose outcome it cannot know.
     unsure: u64,
     aside: Aside,
@@ -239,6 +244,7 @@ impl Replicated {
             steering: Steering::default(),
             outbox: Outbox::default(),
             intake: Intake::default(),
+            questions: Questions::default(),
             unsure: 0,
             aside: Aside::default(),
             is_founded: false,
@@ -855,7 +861,7 @@ impl Replicated {
     fn has_missed(&mut self) {
         self.told.push_back(Told::From(self.disk.summary.applied + 1));
         while let Some(Submission { run, last, .. }) = self.outbox.pop_before(self.disk.summary.applied) {
-            // A condition that cannot hold makes a read: no record is in doubt.
+            // A condition that cannot hold makes a barrier: no record is in doubt.
             if last != Some(u64::MAX) {
                 self.unsure += u64::from(run.len());
                 self.aside.keep(&run);
@@ -927,6 +933,7 @@ impl Replicated {
             self.pull_in_jam(now);
             self.ask_for_dropped();
             self.forward();
+            self.answer_latest(now);
             self.report_lost(now);
             self.lead(now);
             self.watch_reads(now);

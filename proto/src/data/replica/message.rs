@@ -7,7 +7,7 @@ use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::lineage::{Lineage, Reign};
 use super::upkeep::{Answer, HOLDS, SIZE, Upkeep};
-use super::wire::{Frame, Say, flag, own_run};
+use super::wire::{Frame, Say, flag, is_frame, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, VARINT_MAX, Wire, Writer};
@@ -88,7 +88,7 @@ impl Wire for Message {
     const NAME: &'static str = "replica-message";
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        if r.rest().first().is_some_and(|kind| *kind < HELLO) {
+        if r.rest().first().is_some_and(|kind| is_frame(*kind)) {
             return Frame::decode(r).map(Self::Frame);
         }
         Ok(match r.u8("kind")? {

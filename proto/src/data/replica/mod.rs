@@ -25,6 +25,7 @@ mod message;
 mod pace;
 mod placement;
 pub mod plane;
+mod read;
 mod reserve;
 mod saved;
 mod status;
@@ -46,6 +47,7 @@ use crate::time::{Duration, Instant, Reason};
 use hole::Hole;
 use lead::{Flow, Lead};
 use pace::Pace;
+use read::Reading;
 
 pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
@@ -229,6 +231,7 @@ pub struct Replica {
     owes_ack: bool,
     /// and this candidate for a vote.
     owes_grant: Option<EntityId>,
+    reading: Option<Reading>,
     writes: VecDeque<Writing>,
     pace: Pace,
     /// Goes into the first record of each term that it leads, for the [`Lineage`].
@@ -266,6 +269,7 @@ impl Replica {
             acked: 0,
             owes_ack: false,
             owes_grant: None,
+            reading: None,
             writes: VecDeque::new(),
             pace: Pace::default(),
             nonce: 0,
@@ -371,12 +375,14 @@ impl Replica {
             In::Frame { from, frame } => self.frame(now, from, frame, out),
             In::Up(peer) => {
                 self.peers.insert(peer, true);
+                self.forget_reads_of(peer);
                 if let Some(progress) = self.lead.progress.get_mut(&peer) {
                     progress.flow = Flow::Ask;
                 }
             }
             In::Down(peer) => {
                 self.peers.remove(&peer);
+                self.forget_reads_of(peer);
                 if self.leader == Some(peer) {
                     self.leader = None;
                 }
@@ -454,6 +460,7 @@ impl Replica {
     fn settle(&mut self, now: Instant, out: &mut Vec<Out>) {
         self.keep(now, out);
         self.keep_promises(now, out);
+        self.ask_leader(out);
         if self.is_leader() {
             self.go_on_leading(now, out);
         }

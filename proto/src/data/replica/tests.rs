@@ -93,6 +93,10 @@ fn told(replica: &Replica, to: usize, out: Vec<Out>) -> String {
             Say::Lead => " LEAD",
             Say::Base { .. } => " BASE",
             Say::Over => " OVER",
+            Say::Read { .. } => " READ",
+            Say::Check { .. } => " CHECK",
+            Say::Echo { .. } => " ECHO",
+            Say::Index { .. } => " INDEX",
         }),
         _ => None,
     });
@@ -127,6 +131,10 @@ fn the_table_holds() {
         (2, 0, asked, ["follower", "candidate VOTE", "candidate", "leader"]),
         (2, 0, granted, ["follower", "asking", "leader BATCH", "leader"]),
         (1, 0, Say::Lead, ["candidate ACK VOTE", "candidate VOTE", "candidate VOTE", "leader"]),
+        (1, 0, Say::Read { number: 9 }, ["follower OVER", "asking OVER", "candidate OVER", "leader"]),
+        (1, 0, Say::Check { round: 1 }, ["follower ECHO", "asking ECHO", "candidate ECHO", "leader"]),
+        (1, -1, Say::Check { round: 1 }, ["follower OVER", "asking OVER", "candidate OVER", "leader"]),
+        (1, 0, Say::Echo { round: 1 }, ["follower", "asking", "candidate", "leader"]),
         (1, 0, Say::Over, ["follower", "asking", "candidate", "leader"]),
         (1, 1, Say::Over, ["follower", "follower", "follower", "follower OVER"]),
     ];
@@ -544,6 +552,30 @@ fn committed_records_say_their_terms_and_replace_what_was_not_committed() {
 }
 
 #[test]
+fn a_read_takes_no_write_and_a_slow_voter_gets_one_check_at_a_time() {
+    let [.., mut leader] = states();
+    hear(&mut leader, 1, 0, Say::Ack { durable: 4 });
+    for round in 1..=3 {
+        let out = run(&mut leader, |it, out| it.read(NOW, round, out));
+        assert!(out.iter().all(|out| matches!(out, Out::Send { .. })));
+        assert_eq!(told(&leader, 2, out), if round == 1 { "leader CHECK" } else { "leader" });
+        assert_eq!(leader.read_index(), None);
+        hear(&mut leader, 1, 0, Say::Echo { round });
+        assert_eq!(leader.read_index(), Some(4));
+    }
+}
+
+#[test]
+fn an_echo_of_another_copy_than_the_one_that_votes_does_not_count() {
+    let [.., mut leader] = states();
+    hear(&mut leader, 1, 0, Say::Ack { durable: 4 });
+    run(&mut leader, |it, out| it.read(NOW, 1, out));
+    let frame = Frame { log: 7, replica: 9, term: leader.term(), say: Say::Echo { round: 1 } };
+    run(&mut leader, |it, out| it.handle(NOW, In::Frame { from: NODES[2], frame }, out));
+    assert_eq!(leader.read_index(), None);
+}
+
+#[test]
 fn a_copy_that_lost_records_is_not_opened() {
     let mut kept = Kept::new(1);
     kept.outline.push(1, 5);
@@ -596,7 +628,7 @@ fn submissions_are_as_their_page_says() {
     };
     let values = [
         ("always", submit(0xa7, None, false)),
-        ("latest", submit(0xa7, Some(u64::MAX), false)),
+        ("barrier", submit(0xa7, Some(u64::MAX), false)),
         ("named", submit(NAMED | 0x33, Some(9), true)),
     ];
     check("Submissions", &values);

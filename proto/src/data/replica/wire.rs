@@ -21,6 +21,15 @@ const GRANT: u8 = 5;
 const LEAD: u8 = 6;
 const BASE: u8 = 7;
 const OVER: u8 = 8;
+const READ: u8 = 29;
+const CHECK: u8 = 30;
+const ECHO: u8 = 31;
+const INDEX: u8 = 32;
+
+/// Whether a message of this type is a [`Frame`].
+pub(super) const fn is_frame(kind: u8) -> bool {
+    matches!(kind, BATCH..=OVER | READ..=INDEX)
+}
 
 /// A message between two replicas of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +95,28 @@ pub enum Say {
     },
     /// I do not lead, or your term is over.
     Over,
+    /// To the leader: how far is the log committed?
+    Read {
+        /// Of this question.
+        number: u64,
+    },
+    /// The leader, to a voter: are you still in my term?
+    Check {
+        /// How many reads have come in this term.
+        round: u64,
+    },
+    /// To the leader: yes.
+    Echo {
+        /// That of the CHECK.
+        round: u64,
+    },
+    /// The leader: nothing behind this position was committed when your question came.
+    Index {
+        /// That of the READ.
+        number: u64,
+        /// The last committed position.
+        position: u64,
+    },
 }
 
 impl Wire for Frame {
@@ -124,6 +155,10 @@ impl Wire for Frame {
                 members: Members::decode(r)?,
             },
             OVER => Say::Over,
+            READ => Say::Read { number: r.u64("number")? },
+            CHECK => Say::Check { round: r.u64("round")? },
+            ECHO => Say::Echo { round: r.u64("round")? },
+            INDEX => Say::Index { number: r.u64("number")?, position: number(r, "position")? },
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         };
         Ok(Self { log, replica, term, say })
@@ -139,6 +174,10 @@ impl Wire for Frame {
             Say::Lead => LEAD,
             Say::Base { .. } => BASE,
             Say::Over => OVER,
+            Say::Read { .. } => READ,
+            Say::Check { .. } => CHECK,
+            Say::Echo { .. } => ECHO,
+            Say::Index { .. } => INDEX,
         })?;
         for number in [self.log, self.replica, self.term] {
             w.u64(number)?;
@@ -161,6 +200,9 @@ impl Wire for Frame {
             }
             Say::Grant { is_asking } => w.u8(u8::from(*is_asking)),
             Say::Lead | Say::Over => Ok(()),
+            Say::Read { number } => w.u64(*number),
+            Say::Check { round } | Say::Echo { round } => w.u64(*round),
+            Say::Index { number, position } => w.u64(*number).and_then(|()| w.u64(*position)),
             Say::Base { at, visible, listed, members } => {
                 at.write(w)?;
                 w.u64(*visible)?;
@@ -252,8 +294,12 @@ pub fn frame_samples() -> Vec<(&'static str, Frame)> {
         Say::Lead,
         Say::Base { at: place, visible: 6, listed: 2, members: sample_members() },
         Say::Over,
+        Say::Read { number: 0x44 },
+        Say::Check { round: 2 },
+        Say::Echo { round: 2 },
+        Say::Index { number: 0x44, position: 9 },
     ];
     let names = ["BATCH", "BATCH, empty", "ACK", "FORK", "VOTE", "GRANT", "LEAD", "BASE", "OVER"];
     let frame = |say| Frame { log: 0xa7, replica: 0x11, term: 5, say };
-    names.into_iter().zip(says.map(frame)).collect()
+    names.into_iter().chain(["READ", "CHECK", "ECHO", "INDEX"]).zip(says.map(frame)).collect()
 }

@@ -212,6 +212,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     let o = options(args)?;
     std::panic::set_hook(Box::new(|_| {}));
     let of_replicas = |bug: Bug| bug.of_replica() || bug.of_writers() || bug.of_copies();
+    let is_drilled = |bug: Bug| bug.of_drills() || bug == Bug::ReadUnchecked;
     // The others of daemons take moments that only the tests of their machines try.
     let of_hosts = |bug: Bug| {
         matches!(
@@ -229,7 +230,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
         let (name, nodes, seconds, seed) = match seed % 7 {
             _ if bug.of_bus() => ("bus", 5, o.seconds, seed),
             _ if bug.of_procedures() => ("runbook", 6, o.seconds, seed),
-            _ if bug.of_drills() => ("rush", 6, o.seconds, seed),
+            _ if is_drilled(bug) => ("rush", 6, o.seconds, seed),
             _ if of_replicas(bug) => ("replicas", 4, o.seconds, seed),
             _ if of_hosts(bug) => ("daemons", 4, o.seconds, seed),
             _ if bug.of_plane() => ("discover", 6, o.seconds.min(10), seed),
@@ -262,6 +263,8 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
                 | Bug::OldTermCounted
                 | Bug::LongestWins
                 | Bug::CommitUnmatched
+                | Bug::ReadEarly
+                | Bug::EchoReused
         );
         bug.of_mesh()
             && !bug.of_plane()
@@ -294,7 +297,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             bug.of_jobs(),
             of_replicas(*bug),
             bug.of_procedures(),
-            bug.of_drills(),
+            is_drilled(*bug),
             of_hosts(*bug),
         )
     });

@@ -525,13 +525,17 @@ impl Crew {
         self.world.run_for(ms(500))
     }
 
-    /// Whether a reader gets the record at this position.
+    /// Whether a reader gets the record at this position. It has to be of the kind that was confirmed there.
     pub fn finds(&mut self, node: u32, position: u64) -> Outcome<bool> {
         let log = self.log(node);
         let entry = self.does(node, "kept: a reader is answered", async move {
             log.tail(Start::At(position)).next().await
         })?;
-        Ok(matches!(entry, Entry::Record(record) if record.position == position))
+        let Entry::Record(record) = entry else { return Ok(false) };
+        let due = self.records.get(&record.position).map(|kind| kind.record(record.value.len()));
+        let is_same = due.is_none_or(|due| record.value == due);
+        self.holds(&format!("same: {node} has record {} as it was confirmed", record.position), is_same)?;
+        Ok(record.position == position)
     }
 
     /// Its copy has all confirmed records.

@@ -11,6 +11,7 @@ mod database;
 mod edges;
 mod events;
 mod founding;
+mod latest;
 mod leaders;
 mod outdated;
 mod remains;
@@ -145,6 +146,10 @@ const ALL: &[(&str, Drill)] = &[
     ("a voter is filled again from a snapshot, and that takes long", copies::slow_refill),
     ("a voter that is filled again goes through old lists", copies::old_lists),
     ("a voter gets its folder back while it is filled again", copies::folder_returned),
+    ("a leader that was replaced unawares is asked for the latest", latest::deposed),
+    ("a log that rests is asked for the latest again and again", latest::resting),
+    ("the latest is asked for while no record can be written", latest::blocked),
+    ("a question for the latest is lost with a member", latest::lost),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -51,7 +51,8 @@ pub(super) fn halfway(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.compute(&[2], APART)?;
     crew.trim(&VOTERS)?;
-    crew.latest(3)?;
+    // No snapshot has this one.
+    crew.appends(3, Kind::Plain, 0)?;
     crew.closes(3)?;
     let (had, files) = (crew.records.clone(), crew.files(3, SNAPSHOTS, ""));
     (0..8).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;

@@ -1,6 +1,6 @@
 //! Records are removed while a reader, a writer or a change of the voters counts on them.
 
-use net_sdk::log::{Entry, Stall, Start};
+use net_sdk::log::{Entry, LogError, Refused, Stall, Start};
 
 use super::crew::{ALL, Crew, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{Kind, OLD};
@@ -79,9 +79,12 @@ pub(super) fn unseen(crew: &mut Crew) -> Outcome {
     crew.open_as(nodes, &|log| log.replicas(nodes.len()))?;
     let first = crew.files(1, RECORDS, "0").pop();
     while crew.files(1, RECORDS, "0").first() <= first.as_ref() {
-        crew.holds("room: a log that is only asked is trimmed", crew.world.now() < ms(100_000))?;
+        crew.holds("room: a log that only refuses records is trimmed", crew.world.now() < ms(100_000))?;
         let log = crew.log(1);
-        _ = crew.on(1, "latest: a member gets it", async move { log.latest().await })?;
+        let refused = async move { log.append_if(u64::MAX, "")?.await };
+        crew.fails(1, "condition: one that cannot hold fails", refused, |why| {
+            matches!(why, LogError::Refused(Refused::Changed(_)))
+        })?;
     }
     crew.folder(1, STATE).resize(1);
     crew.compute(&[1], OLD)?;

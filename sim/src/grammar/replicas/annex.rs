@@ -114,12 +114,12 @@ fn refuse(world: &mut World, work: &Work, truth: &Truth, voter: u32, user: u32) 
 fn hang(world: &mut World, truth: &Truth, voter: u32, user: u32) -> Result<(), Failure> {
     let is_served = |_: &World| truth.of(voter, |it| it.annex.is_served);
     let serves = format!("named: that node {user} serves its channel");
-    order(world, truth, voter, Chore::Ask)?;
+    order(world, truth, voter, Chore::Nudge)?;
     world.eventually(FOUNDED, &serves, is_served)?;
     // Until nothing is left of the cut.
     world.run_for(HOLDS)?;
     world.schedule_fault(Fault::new(Duration::ZERO, STEADY, What::Disk(user, DiskFault::Slow(HANGS))));
-    order(world, truth, voter, Chore::Ask)?;
+    order(world, truth, voter, Chore::Nudge)?;
     let what = format!("named: that node {user} serves nobody while its disk hangs");
     world.eventually(HOLDS, &what, |world| !is_served(world))?;
     sometimes!(WITHDRAWN);

@@ -26,9 +26,9 @@ pub(super) enum Chore {
     /// It opens the state and the channel, or closes them.
     Use,
     Leave,
-    /// It waits for the latest record,
-    Ask,
-    /// and then forgets both.
+    /// It has the log write a record that no reader sees.
+    Nudge,
+    /// It waits for the latest record, and then forgets both.
     Forget,
     /// It lets nobody else write the channel.
     Guard,

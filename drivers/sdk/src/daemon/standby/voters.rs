@@ -297,7 +297,7 @@ async fn pass_on(member: &Member) -> Result<()> {
             // The next leader is taking the daemon over.
         } else if !has_say(&status, me) {
             // The list without this node counts for good only when it is committed, and only a later record of the same leader proves that.
-            member.log.latest().await.map_err(of_log)?;
+            member.log.barrier().await.map_err(of_log)?;
             let now = member.log.status();
             if now.term == status.term && !has_say(&now, me) {
                 return Ok(());

@@ -1,7 +1,7 @@
 //! A log whose state and channel are [forgotten and refused](super::super::annex).
 
 use net_sdk::fold::{Fold, Folded};
-use net_sdk::log::Status;
+use net_sdk::log::{LogError, Refused, Status};
 use net_sdk::{Channel, ChannelError, Guard, Mesh, ReplicatedLog, Right, rt};
 
 use super::super::annex::{ANNEX, NOTICES};
@@ -46,7 +46,10 @@ impl User {
         match chore {
             Chore::Use => *used = Some((log.fold().await?, mesh.channel(NOTICES).on(log).open().await?)),
             Chore::Leave => used.take().ok_or("nothing is open")?.0.close().await,
-            Chore::Ask => _ = log.latest().await?,
+            Chore::Nudge => match log.append_if(u64::MAX, "")?.await {
+                Err(LogError::Refused(Refused::Changed(_))) => {}
+                other => return Err(format!("a condition that cannot hold ends with {other:?}").into()),
+            },
             Chore::Forget => {
                 log.latest().await?;
                 log.forget_fold(Sum::NAME);

@@ -1,0 +1,84 @@
+//! Questions for the latest. They take a majority, but no disk.
+
+use net_sdk::log::Stall;
+
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
+use super::tally::Kind;
+use crate::grammar::work::ms;
+
+/// It is more patient than the others, and still has a learner.
+pub(super) fn deposed(crew: &mut Crew) -> Outcome {
+    let openings =
+        [crew.begin_to_open(&[1], &|log| log.silence(5 * WATCH))?, crew.begin_to_open(&[2, 3], &|log| log)?];
+    crew.have_opened(&VOTERS, &Vec::from_iter(openings.into_iter().flatten()))?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    let node = crew.case([1, SPARE]);
+    crew.latest(node)?;
+    crew.world.partition(&[1, SPARE], &[0, 2, 3], true);
+    let (last, log) = (crew.appends(2, Kind::Plain, 0)?, crew.log(node));
+    let leader = crew.status(node)?.leader;
+    crew.equal("busy: nothing changes within the `silence`", leader, Some(crew.id(1)))?;
+    let calls = [crew.begins(node, async move { log.latest().await })];
+    crew.wait("linearizable: the latest takes a majority", WATCH, &calls)?;
+    crew.world.partition(&[1, SPARE], &[0, 2, 3], false);
+    let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
+    crew.equal("linearizable: the latest is what was confirmed before", latest, last)
+}
+
+/// As by a health check. Records for so many questions would take more than the log keeps.
+pub(super) fn resting(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let node = crew.case([1, 2]);
+    let last = crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    let (log, before) = (crew.log(node), VOTERS.map(|node| crew.world.disk_operations(node)));
+    let found = crew.does(node, "latest: a member gets it", async move {
+        for _ in 0..500 {
+            log.latest().await?;
+        }
+        log.latest().await
+    })?;
+    crew.equal("linearizable: the latest is what was confirmed before", found, last)?;
+    crew.equal("latest: it takes no disk", VOTERS.map(|node| crew.world.disk_operations(node)), before)?;
+    VOTERS.into_iter().try_for_each(|node| crew.has_all(node))
+}
+
+/// The disks of both followers hang.
+pub(super) fn blocked(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let last = crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    [2, 3].into_iter().for_each(|node| crew.folder(node, RECORDS).stall());
+    let receipt = crew.begins_to_append(2, Kind::Plain.record(0));
+    crew.shows(1, "shown: too few voters can write", WATCH, &|it| it.stall() == Some(Stall::Blocked))?;
+    let node = crew.case([1, 3]);
+    let latest = crew.latest(node)?;
+    crew.equal("linearizable: the latest is what was confirmed before", latest, last)?;
+    let log = crew.log(2);
+    let calls = [crew.begins(2, async move { log.latest().await })];
+    crew.wait("latest: it waits for what its node has appended", WATCH, &calls)?;
+    [2, 3].into_iter().for_each(|node| crew.folder(node, RECORDS).go_on());
+    let own = crew.succeeds("available: a record is confirmed", &receipt)?;
+    let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
+    crew.equal("latest: it has what its node has appended", latest, own)
+}
+
+/// The leader waits for the only other voter that is there. One of the two starts again.
+pub(super) fn lost(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    crew.kills(3);
+    let (last, log) = (crew.appends(1, Kind::Plain, 0)?, crew.log(SPARE));
+    crew.cuts(2, true);
+    let calls = [crew.begins(SPARE, async move { log.latest().await })];
+    crew.wait("linearizable: a learner makes no majority", ms(200), &calls)?;
+    let node = crew.case([1, 2]);
+    crew.stops(node)?;
+    crew.cuts(2, false);
+    crew.open(&[node])?;
+    let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
+    crew.equal("linearizable: the latest is what was confirmed before", latest, last)
+}
