@@ -12,7 +12,7 @@ use net_tests::servers::packages::Program;
 use net_tests::servers::ports::Claim;
 use net_tests::servers::{Place, Recipe, Server};
 
-use crate::{APPENDERS, LIMIT, PAUSE, RECORD, TIME, Three};
+use crate::{APPENDERS, LIMIT, PAUSE, RECORD, TIME, Three, Work};
 
 /// A put that went to a leader that is dead would wait for seconds. So after this time the next one is sent.
 const PATIENCE: Duration = Duration::from_millis(25);
@@ -74,18 +74,18 @@ impl Cluster {
         self.servers.iter().position(|server| leads(server).unwrap_or(false))
     }
 
-    /// Puts a second that the leader confirms, with one under way for each appender.
-    pub fn rate(self) -> f64 {
+    /// Requests a second that the leader answers, with one under way for each appender.
+    pub fn rate(self, work: Work) -> f64 {
         let leader = until("a member of etcd leads", || self.leader());
         let run = |time: Duration| -> io::Result<f64> {
             let mut client = Client::connect(self.servers[leader].addr(), LIMIT)?;
             let (began, mut count, mut free) = (Instant::now(), 0, APPENDERS);
             while began.elapsed() < time {
-                (0..free).for_each(|_| client.put());
+                (0..free).for_each(|_| client.ask(work));
                 free = client.exchange()?;
                 count += free;
             }
-            assert!(client.failed <= 0, "etcd has refused puts");
+            assert!(client.failed <= 0, "etcd has refused requests");
             Ok(count as f64 / began.elapsed().as_secs_f64())
         };
         // It warms up first.
@@ -100,7 +100,7 @@ impl Cluster {
             let write = move || -> io::Result<()> {
                 let mut client = Client::connect(addr, PATIENCE)?;
                 loop {
-                    client.put();
+                    client.ask(Work::Writes);
                     let (sent, mut confirmed) = (Instant::now(), 0);
                     while confirmed == 0 && sent.elapsed() < PATIENCE {
                         confirmed = client.exchange()?;
@@ -155,22 +155,29 @@ const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
-/// The headers of a put. The first request enters them into the table of the connection, and later ones name them there.
-const PUT: [(&str, &str); 6] = [
-    (":method", "POST"),
-    (":scheme", "http"),
-    (":path", "/etcdserverpb.KV/Put"),
-    (":authority", "etcd"),
-    ("content-type", "application/grpc"),
-    ("te", "trailers"),
-];
 
-/// It reads no headers: a put that failed has no message. What it has under way is far less than any window.
+/// The first request enters them into the table of the connection, and later ones name them there.
+const fn headers(work: Work) -> [(&'static str, &'static str); 6] {
+    let path = match work {
+        Work::Writes => "/etcdserverpb.KV/Put",
+        Work::Reads => "/etcdserverpb.KV/Range",
+    };
+    [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":path", path),
+        (":authority", "etcd"),
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+    ]
+}
+
+/// It reads no headers: a request that failed has no message. What it has under way is far less than any window.
 struct Client {
     stream: TcpStream,
     leaving: Vec<u8>,
     coming: Vec<u8>,
-    puts: u32,
+    requests: u32,
     /// Answers that have ended, less their messages.
     failed: i64,
 }
@@ -182,7 +189,7 @@ impl Client {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(patience))?;
         let leaving = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-        let mut client = Self { stream, leaving, coming: Vec::new(), puts: 0, failed: 0 };
+        let mut client = Self { stream, leaving, coming: Vec::new(), requests: 0, failed: 0 };
         client.frame(SETTINGS, 0, 0, &[]);
         client.frame(WINDOW_UPDATE, 0, 0, &(1u32 << 30).to_be_bytes());
         Ok(client)
@@ -193,26 +200,30 @@ impl Client {
         self.leaving.extend([&len[1..], &[kind, flags], &stream.to_be_bytes(), body].concat());
     }
 
-    /// A record under one of as many keys as there are appenders. It leaves with the next exchange.
-    fn put(&mut self) {
-        let mut headers = Vec::new();
-        for (at, (name, value)) in PUT.into_iter().enumerate() {
-            if self.puts == 0 {
+    /// Puts a record under one of as many keys as there are appenders, or reads that key, linearizably. It leaves with the next exchange. All
+    /// requests of a client are of one kind.
+    fn ask(&mut self, work: Work) {
+        let (fields, mut headers) = (headers(work), Vec::new());
+        for (at, (name, value)) in fields.into_iter().enumerate() {
+            if self.requests == 0 {
                 let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
                 headers.extend([vec![0x40], text(name), text(value)].concat());
             } else {
                 // The newest entry has the number 62.
-                headers.push(0x80 | (61 + PUT.len() - at) as u8);
+                headers.push(0x80 | (61 + fields.len() - at) as u8);
             }
         }
-        let (stream, key) = (2 * self.puts + 1, b'0' + (self.puts as usize % APPENDERS) as u8);
-        let request = [&[0x0a, 1, key, 0x12, RECORD.len() as u8][..], &RECORD].concat();
+        let (stream, key) = (2 * self.requests + 1, b'0' + (self.requests as usize % APPENDERS) as u8);
+        let request = match work {
+            Work::Writes => [&[0x0a, 1, key, 0x12, RECORD.len() as u8][..], &RECORD].concat(),
+            Work::Reads => vec![0x0a, 1, key],
+        };
         self.frame(HEADERS, END_HEADERS, stream, &headers);
         self.frame(DATA, END_STREAM, stream, &[&[0, 0, 0, 0, request.len() as u8], &request[..]].concat());
-        self.puts += 1;
+        self.requests += 1;
     }
 
-    /// Sends what waits, and takes what comes next. Answers how many puts that confirms.
+    /// Sends what waits, and takes what comes next. Answers how many requests that answers.
     fn exchange(&mut self) -> io::Result<usize> {
         self.stream.write_all(&std::mem::take(&mut self.leaving))?;
         let mut buffer = [0; 16 << 10];

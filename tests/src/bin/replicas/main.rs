@@ -16,6 +16,7 @@ use etcd::Cluster;
 use group::Group;
 
 const USAGE: &str = "usage: replicas rate [PAIRS]             64 appenders on three voters, on one, and on etcd; 7 times in turn
+       replicas reads [PAIRS]            the same with 64 linearizable readers
        replicas kills [KILLS]            the gap in writes after the leader is killed, and etcd's; 50 kills each
        replicas idle [LOGS] [SECONDS]    processor time of logs at rest, and of JetStream's streams; 1,000 for 30 s
        replicas storm [SECONDS]          kills and cuts in network namespaces; 600 s";
@@ -29,6 +30,14 @@ const RECORD: [u8; 64] = [7; 64];
 const PAUSE: Duration = Duration::from_millis(2);
 /// Nothing takes longer, unless something is wrong.
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// What is counted for a rate.
+#[derive(Clone, Copy)]
+enum Work {
+    Writes,
+    /// Linearizable ones.
+    Reads,
+}
 
 /// Three members in processes of their own, through each of which somebody writes.
 trait Three {
@@ -93,9 +102,13 @@ fn kills(count: u64) {
     }
 }
 
-fn rate(pairs: u64) {
-    let ours = |voters| Group::on_loopback(voters, "rate").line(LIMIT).2.parse().expect("a number");
-    let runs: Vec<[f64; 3]> = (0..pairs).map(|_| [ours(3), ours(1), Cluster::new().rate()]).collect();
+fn rate(pairs: u64, work: Work) {
+    let name = match work {
+        Work::Writes => "writes",
+        Work::Reads => "reads",
+    };
+    let ours = |voters| Group::on_loopback(voters, name).line(LIMIT).2.parse().expect("a number");
+    let runs: Vec<[f64; 3]> = (0..pairs).map(|_| [ours(3), ours(1), Cluster::new().rate(work)]).collect();
     let median = |of: usize| spread(runs.iter().map(|run| run[of]))[1].round();
     for (row, other) in [("three voters against one", 1), ("three voters against etcd", 2)] {
         let [least, ratio, most] = spread(runs.iter().map(|run| run[0] / run[other]));
@@ -117,7 +130,8 @@ fn main() -> ExitCode {
     let Some(numbers) = numbers else { return usage() };
     let number = |at: usize, usual: u64| numbers.get(at).copied().unwrap_or(usual);
     match command.as_str() {
-        "rate" => rate(number(0, 7)),
+        "rate" => rate(number(0, 7), Work::Writes),
+        "reads" => rate(number(0, 7), Work::Reads),
         "kills" => kills(number(0, 50)),
         "idle" => idle::run(number(0, 1_000), Duration::from_secs(number(1, 30))),
         "storm" => storm::run(Duration::from_secs(number(0, 600))),

@@ -9,7 +9,7 @@ use net_sdk::log::{Entry, Start};
 use net_sdk::{Identity, Invite, Mesh, ReplicatedLog, Ticket, rt};
 use net_tests::kills::on_tokio;
 
-use crate::{APPENDERS, PAUSE, RECORD, TIME};
+use crate::{APPENDERS, PAUSE, RECORD, TIME, Work};
 
 fn identity(member: usize) -> Identity {
     Identity::from_seed(&[member as u8 + 1; 32])
@@ -38,8 +38,9 @@ pub fn live(arguments: &[String]) -> ! {
         match work.as_str() {
             "append" => append(&logs[0], member).await,
             "read" => read(&logs[0]).await,
-            "rate" if member == 0 => rate(&logs[0]).await,
-            "rate" => {}
+            "writes" if member == 0 => rate(&logs[0], Work::Writes).await,
+            "reads" if member == 0 => rate(&logs[0], Work::Reads).await,
+            "writes" | "reads" => {}
             // So many logs, each with a record of each member.
             _ => {
                 let append = |log: &ReplicatedLog| log.append(RECORD).expect("it is taken");
@@ -76,14 +77,17 @@ async fn read(log: &ReplicatedLog) {
     println!();
 }
 
-/// Prints how many records a second the leader's appenders get receipts for.
-async fn rate(log: &ReplicatedLog) {
+/// Prints how many records a second the leader's appenders get receipts for, or how often as many readers get the latest.
+async fn rate(log: &ReplicatedLog, work: Work) {
     log.elect(identity(0).id()).await.expect("it leads");
     let began = Instant::now();
     let appender = |log: ReplicatedLog| async move {
         let mut count = 0u32;
         while began.elapsed() < TIME {
-            log.append(RECORD).expect("it is taken").await.expect("it is committed");
+            match work {
+                Work::Writes => log.append(RECORD).expect("it is taken").await.expect("it is committed"),
+                Work::Reads => log.latest().await.expect("a majority"),
+            };
             count += 1;
         }
         count
