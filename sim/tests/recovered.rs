@@ -61,7 +61,10 @@ fn cut_short(voters: &[u32], keep: u64) -> Machines {
     let before = disk.content(&file).expect("it is there");
     all.on(0, add(log, 2..6));
     all.run_for(secs(2));
+    // That is not synced, so a crash may take it back as well.
+    let reached = disk.content("reached").expect("it is there");
     voters.iter().for_each(|host| all.crash(*host));
+    disk.put("reached", &reached);
     disk.put(&file, &before);
     all.start(0);
     all
