@@ -11,7 +11,7 @@ use net_proto::storage::StoreOp;
 use net_sdk::channel::Why;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError};
-use net_sdk::log::{Entry, LogError, Stall, Start};
+use net_sdk::log::{Entry, LogError, Refused, Stall, Start};
 use net_sdk::{ChannelError, Guard, Net, Right, rt};
 use net_sim::plan::DiskFault;
 
@@ -387,6 +387,53 @@ fn a_latest_that_was_given_up_does_not_hold_up_closing() {
         });
     });
     assert!(lines.is_empty(), "{lines:?}");
+}
+
+#[test]
+fn an_order_that_was_given_up_makes_no_receipt_unsure() {
+    let mut all = three(KEEP);
+    let log = all.log(2);
+    all.append(2);
+    all.world.partition(&[2], &[0, 1], true);
+    let said = all.begin(2, async move {
+        // It takes a barrier, as that node seems to lead already.
+        rt::timeout(secs(3), log.elect(id(0))).await.unwrap_err();
+        let (one, all) = (log.append("one").unwrap(), log.append_all::<&str>(&[]).unwrap());
+        (one.await, all.await)
+    });
+    write(&mut all, 100, 20 * MS);
+    all.run_for(secs(45));
+    all.world.partition(&[2], &[0, 1], false);
+    let (one, all) = all.end(&said);
+    assert_eq!(all, Ok(one.unwrap()));
+}
+
+#[test]
+fn conditions_that_wait_are_limited_however_small_their_records_are() {
+    let mut all = three(KEEP);
+    let log = all.log(2);
+    all.world.partition(&[2], &[0, 1], true);
+    all.on(2, async move {
+        let taken = (0..100_000).take_while(|_| log.append_if(0, "").is_ok()).count();
+        assert!((32_768..=32_768 + 48).contains(&taken), "{taken}");
+        assert_eq!(log.append_once(log.append_name(), &[""]).await, Err(Refused::Full.into()));
+        drop(log.append("one").expect("it takes no run of its own"));
+    });
+}
+
+#[test]
+fn a_learner_that_names_a_seventeenth_member_keeps_its_place() {
+    let mut all = Machines::new(&[""; 17]);
+    all.open(0..3, |log| log.voters((0..3).map(id)));
+    all.append(0);
+    for host in 3..16 {
+        all.open([host], |log| log.learner());
+        all.log(host);
+    }
+    all.open([16], |log| log);
+    let log = all.log(15);
+    all.on(15, async move { log.members([0, 1, 16].map(id)).await }).unwrap();
+    all.append(15);
 }
 
 #[test]

@@ -486,7 +486,7 @@ fn thousands_of_conditions_at_once_are_answered_by_one_leader() {
 }
 
 #[test]
-fn latest_waits_while_there_is_no_room_for_another_record() {
+fn latest_has_all_that_its_node_has_appended_before() {
     story(async |nodes| {
         let log = nodes[0].log("orders").voters([nodes[0].id()]).open().await.expect("it opens");
         let mut last = None;

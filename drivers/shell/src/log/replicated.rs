@@ -14,7 +14,7 @@ use std::{iter, mem};
 use net_proto::bus::ProducerId;
 use net_proto::identity::EntityId;
 use net_proto::lane::Member;
-use net_proto::log::{Refused, Run, Tail};
+use net_proto::log::{MAX_WAITING, Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
 use net_proto::replica::{
@@ -35,6 +35,9 @@ use crate::runtime::{Runtime, Timer};
 const EVENTS: usize = 1024;
 /// How long a log that is closed waits for what was appended to be committed; and its receipts for the disk after that.
 const LINGER: Duration = Duration::from_secs(5);
+
+/// So many appends with a condition or a name may wait. Each is a run of its own, which takes some 128 bytes however small its records are.
+const CONDITIONS: usize = MAX_WAITING / 128;
 
 /// Which replicated log is opened, and how.
 #[derive(Clone, Debug)]
@@ -77,6 +80,8 @@ pub(super) struct Desk {
     /// The last sequence that was seen committed or refused, and the one that this has to reach for those who wait at a barrier.
     decided: u64,
     awaited: u64,
+    /// The sequences of the barriers that are under way. They are nobody's records.
+    barriers: BTreeSet<u64>,
     /// How often the latest was asked for, and how many of those the copy has answered.
     questions: u64,
     latest: u64,
@@ -134,6 +139,9 @@ impl Desk {
         name: Option<u64>,
         now: u64,
     ) -> Result<u64, Refused> {
+        if after.is_some() && self.conditions.len() + self.ready.len() >= CONDITIONS {
+            return Err(Refused::Full);
+        }
         let first = self.outbox.last() + 1;
         let last = self.outbox.append(records, None, now)?;
         self.conditions.extend(after.map(|after| (first, (records.len() as u32, after, name))));
@@ -176,9 +184,12 @@ impl Desk {
         // One record is the barrier of all who have asked for one before it was appended. If none is coming, it is one with a condition that
         // cannot hold. Without room for that, the next batch finds some.
         let is_coming = self.outbox.last() >= self.awaited.max(self.outbox.durable() + 1);
-        if self.decided < self.awaited && !is_coming {
-            let sequence = self.append(&[[0u8; 0]], Some(u64::MAX), None, 0);
-            sequence.iter().for_each(|sequence| _ = self.outcomes.remove(sequence));
+        if self.decided < self.awaited
+            && !is_coming
+            && let Ok(sequence) = self.append(&[[0u8; 0]], Some(u64::MAX), None, 0)
+        {
+            self.outcomes.remove(&sequence);
+            self.barriers.insert(sequence);
         }
         cut(self.outbox.take().map(|batch| batch.finish()), &mut self.conditions)
     }
@@ -192,11 +203,12 @@ impl Desk {
                 Outcome::Unknown => Err(LogError::Unsure),
             });
         }
-        if outcome == Outcome::Unknown {
+        let is_barrier = self.barriers.remove(&end);
+        if outcome != Outcome::Unknown {
+            self.decided = end;
+        } else if !is_barrier {
             let first = self.unknown.pop_if(|it| it.end == run.seq).map_or(run.seq, |it| it.start);
             self.unknown.push(first..end + 1);
-        } else {
-            self.decided = end;
         }
         self.names.settled(&run);
         // It makes room for more.
@@ -518,6 +530,7 @@ impl Log {
             outcomes: BTreeMap::new(),
             decided: 0,
             awaited: 0,
+            barriers: BTreeSet::new(),
             questions: 0,
             latest: 0,
             last: 0,

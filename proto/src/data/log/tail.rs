@@ -21,8 +21,10 @@ pub const MAX_WAITING: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// [`MAX_WAITING`] bytes wait for the disk.
-    #[error("4 MiB are waiting for the disk already: await a receipt first")]
+    /// [`MAX_WAITING`] bytes wait for the disk; or, in a replicated log, 32,768 appends with a condition or a name.
+    #[error(
+        "4 MiB, or 32,768 appends with a condition, are waiting for the disk already: await a receipt first"
+    )]
     Full,
     /// Above [`MAX_APPEND`], or too many at once.
     #[error("more than 1 MiB or 65,536 records at once: append less")]

@@ -770,7 +770,8 @@ impl Replicated {
         while self.intake.term == replica.term()
             && replica.is_leader()
             && self.disk.has_room(coming)
-            && let Some(run) = self.intake.next(self.disk.summary.visible, replica.last().position)
+            && let Some(run) =
+                self.intake.next(self.disk.summary.visible, replica.committed, replica.last().position)
         {
             let runs = Vec::from([run]);
             coming += in_memory(&runs);

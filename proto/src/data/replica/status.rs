@@ -46,7 +46,7 @@ pub struct Status {
     /// The same, but it may still lack records of the leaders before: after an election one that lags is not current until it has come so far.
     pub is_following: bool,
     /// How many records that this node appended may be in the log or not, since it opened it: it had sent them, and then missed records
-    /// that all have trimmed. Their receipts say so, too.
+    /// that its leader has trimmed. Their receipts say so, too.
     pub unsure: u64,
     /// How many records this copy has given up since it was opened, and has not seen committed: those that it wrote while it was on the losing
     /// side of a partition, and the [unsure](Self::unsure) ones. It keeps the newest of them aside.

@@ -128,13 +128,21 @@ impl Outbox {
     }
 }
 
+/// What a leader knows of the writer of one node.
+#[derive(Debug, Default)]
+struct Writer {
+    /// Its incarnation, and the last sequence that was taken.
+    taken: Option<(u64, u64)>,
+    /// Of its runs that may not be committed yet, the incarnation and where they end.
+    open: VecDeque<(u64, u64)>,
+}
+
 /// What the leader of one term was asked to append.
 #[derive(Debug, Default)]
 pub(super) struct Intake {
     pub term: u64,
-    /// Of each node's writer the incarnation, and the last sequence that was taken.
-    taken: BTreeMap<EntityId, (u64, u64)>,
-    waiting: VecDeque<Submission>,
+    writers: BTreeMap<EntityId, Writer>,
+    waiting: VecDeque<(EntityId, Submission)>,
     /// Position of the last record for readers that was appended in this term.
     last: Option<u64>,
     /// The newest appends with a name, and where each ends.
@@ -157,15 +165,39 @@ impl Intake {
         let is_old = |(life, seq): &(u64, u64)| {
             (*life == run.incarnation || planted!(OpeningsMixed)) && run.seq <= *seq
         };
-        if !self.taken.get(&from).is_some_and(is_old) || planted!(SubmittedTwice) {
-            self.taken.insert(from, (run.incarnation, end_of(run)));
-            self.waiting.push_back(submission);
+        let writer = self.writers.entry(from).or_default();
+        if writer.taken.as_ref().is_some_and(is_old) && !planted!(SubmittedTwice) {
+            return;
         }
+        let life = run.incarnation;
+        writer.taken = Some((life, end_of(run)));
+        self.waiting.push_back((from, submission));
+        // Nobody waits for those of an earlier opening any more, nor for any before the newest that can be under way.
+        let mut older = self.waiting.iter().filter(|(node, _)| *node == from).count();
+        self.waiting.retain(|(node, it)| {
+            older -= usize::from(*node == from);
+            *node != from || it.run.incarnation == life && older < UNDER_WAY
+        });
     }
 
-    /// What is to be appended to a log that ends at `end`. `before`: the last record for readers of earlier terms.
-    pub fn next(&mut self, before: u64, end: u64) -> Option<Run> {
-        let Submission { run, last, is_named } = self.waiting.pop_front()?;
+    /// What is to be appended to a log that ends at `end`, and is `committed` so far. `before`: the last record for readers of earlier terms.
+    pub fn next(&mut self, before: u64, committed: u64, end: u64) -> Option<Run> {
+        let (from, Submission { run, .. }) = self.waiting.front()?;
+        let (life, open) = (run.incarnation, &mut self.writers.get_mut(from)?.open);
+        open.retain(|(_, end)| *end > committed);
+        // A writer limits only what it has submitted since it was opened. Whoever is behind it here waits for no more than a commit.
+        let is_new = open.front().is_some_and(|(earlier, _)| *earlier != life) && !planted!(OpeningsPileUp);
+        if is_new || open.len() >= UNDER_WAY {
+            return None;
+        }
+        let (from, submission) = self.waiting.pop_front()?;
+        let run = self.judge(submission, before, end);
+        self.writers.get_mut(&from)?.open.push_back((life, end + u64::from(run.len())));
+        Some(run)
+    }
+
+    /// The records of a submission, or its refusal.
+    fn judge(&mut self, Submission { run, last, is_named }: Submission, before: u64, end: u64) -> Run {
         if self.last.is_none() {
             self.known = before;
         }
@@ -188,7 +220,7 @@ impl Intake {
             {
                 self.known = at;
             }
-            return Some(run);
+            return run;
         }
         self.refused.extend(is_named.then_some((run.producer, from)));
         if self.refused.len() > NAMES {
@@ -199,7 +231,7 @@ impl Intake {
         let mut refusal = RunBuilder::new(id, 0).named(REFUSED);
         let is_first = refusal.push(id, 0, &[]);
         debug_assert!(is_first, "an empty run takes its first record");
-        Some(refusal.finish())
+        refusal.finish()
     }
 }
 
@@ -214,9 +246,49 @@ mod tests {
         tail.append(&["one"], None, 0).unwrap();
         let run = tail.take().unwrap().finish();
         intake.take(EntityId([1; 32]), Submission { run, last: Some(since), is_named: true });
-        let run = intake.next(10, *end).unwrap();
+        let run = intake.next(10, *end, *end).unwrap();
         *end += 1;
         !run.is_hidden()
+    }
+
+    /// A node submits single records with these sequences.
+    fn submit(intake: &mut Intake, node: u8, life: u64, sequences: core::ops::Range<u64>) {
+        for seq in sequences {
+            let mut tail = Tail::new(node.into(), life, seq, 0);
+            tail.append(&["one"], None, 0).unwrap();
+            let run = tail.take().unwrap().finish();
+            intake.take(EntityId([node; 32]), Submission { run, last: None, is_named: false });
+        }
+    }
+
+    /// The sequences of all that is appended while the log is committed so far.
+    fn drain(intake: &mut Intake, committed: u64, end: &mut u64) -> alloc::vec::Vec<u64> {
+        let next = || intake.next(0, committed, *end).inspect(|_| *end += 1);
+        core::iter::from_fn(next).map(|run| run.seq).collect()
+    }
+
+    #[test]
+    fn a_leader_holds_no_more_of_a_node_than_one_writer_has_under_way() {
+        const MOST: u64 = UNDER_WAY as u64;
+        let (intake, end) = (&mut Intake::of(2), &mut 0);
+        submit(intake, 2, 1, 7..8);
+        submit(intake, 1, 1, 1..MOST + 1);
+        assert!(drain(intake, 0, end).into_iter().eq([7].into_iter().chain(1..=MOST)));
+        submit(intake, 1, 1, MOST + 1..500);
+        assert_eq!((drain(intake, 0, end).len(), intake.waiting.len()), (0, UNDER_WAY));
+        assert!(drain(intake, *end, end).into_iter().eq(500 - MOST..500));
+    }
+
+    #[test]
+    fn a_new_opening_takes_the_place_of_one_that_waits_and_follows_one_that_is_committed() {
+        let (intake, end) = (&mut Intake::of(2), &mut 0);
+        submit(intake, 1, 1, 1..3);
+        assert_eq!(drain(intake, 0, end), [1, 2]);
+        submit(intake, 1, 2, 1..4);
+        submit(intake, 2, 1, 7..8);
+        submit(intake, 1, 3, 1..2);
+        assert_eq!(drain(intake, 1, end), [7]);
+        assert_eq!(drain(intake, 2, end), [1]);
     }
 
     #[test]

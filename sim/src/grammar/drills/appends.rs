@@ -3,7 +3,7 @@
 use net_sdk::log::{Entry, LogError, Refused, Start};
 use net_sdk::rt;
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SPARE, VOTERS};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
 
@@ -61,6 +61,27 @@ pub(super) fn piled_up(crew: &mut Crew) -> Outcome {
         .into_iter()
         .try_for_each(|it| crew.does(1, "available: what has waited is confirmed", it).map(drop))?;
     crew.appends(1, Kind::Plain, SIZE).map(drop)
+}
+
+/// As a job that is retried does. Each opening may have 4 MiB under way, but the leader takes that only once.
+pub(super) fn reopened(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    let before = crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    [2, 3].into_iter().for_each(|node| crew.folder(node, RECORDS).stall());
+    for _ in 0..3 {
+        crew.begins_to_append(SPARE, Kind::Plain.record(0));
+        crew.world.run_for(WATCH / 8)?;
+        crew.stops(SPARE)?;
+        crew.open(&[SPARE])?;
+    }
+    let receipt = crew.begins_to_append(SPARE, Kind::Plain.record(0));
+    crew.world.run_for(WATCH / 8)?;
+    [2, 3].into_iter().for_each(|node| crew.folder(node, RECORDS).go_on());
+    let position = crew.succeeds("available: what has waited is confirmed", &receipt)?;
+    crew.equal("room: a leader has held the records of one opening", position, before + 2)
 }
 
 /// A member that has removed the records since says `Unsure`. One that has them finds the last one of the call.

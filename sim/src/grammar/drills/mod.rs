@@ -150,6 +150,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a log that rests is asked for the latest again and again", latest::resting),
     ("the latest is asked for while no record can be written", latest::blocked),
     ("a question for the latest is lost with a member", latest::lost),
+    ("a member opens the log again and again while nothing is committed", appends::reopened),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

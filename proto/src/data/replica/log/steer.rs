@@ -201,19 +201,24 @@ impl Replicated {
             Wish::Leader(node) if node != self.me => return self.elect(now, node),
             Wish::Leader(node) => self.elect(now, node),
             Wish::Prefer(node) => self.prefer(now, node),
-            Wish::Voters(voters) => self.name_voters(now, &voters),
+            Wish::Voters(voters) => self.name_voters(now, from, &voters),
         }
         self.steering.wished = last;
     }
 
-    /// Somebody wants these nodes to vote, and no others.
-    fn name_voters(&mut self, now: Instant, voters: &[EntityId]) {
+    /// A member wants these nodes to vote, and no others.
+    fn name_voters(&mut self, now: Instant, from: EntityId, voters: &[EntityId]) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
         let is_there = |node: &EntityId| *node == self.me || replica.peers.contains_key(node);
         let rest = replica.members().aim.iter().map(|(node, _)| *node);
         aim.extend(rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)));
-        aim.truncate(MAX_MEMBERS);
+        // Who has asked keeps its place: else it would never see that this is done.
+        while aim.len() > MAX_MEMBERS
+            && let Some(last) = aim.iter().rposition(|(node, _)| *node != from)
+        {
+            aim.remove(last);
+        }
         let policy = replica.members().policy;
         if aim != replica.members().aim || policy.is_placed || policy.chosen.is_some() {
             _ = replica.set_aim(now, aim, Policy { is_placed: false, chosen: None, ..policy }, &mut self.out);
