@@ -308,6 +308,8 @@ impl Replicated {
         if let Phase::Keeping(replica, stand) = &self.phase {
             status = Status::of(replica, |voter| self.is_lost(replica, voter));
             self.steering.complete(&mut status, replica);
+            let hanging = self.others.iter().filter(|(_, it)| it.is_up && it.standing.hangs).map(|it| *it.0);
+            status.hanging.extend(status.is_hanging.then_some(self.me).into_iter().chain(hanging));
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             let takes_records = !self.mending.is_renewed && self.base.is_none();
             status.is_following = is_member && status.leader.is_some() && takes_records;

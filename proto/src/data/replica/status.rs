@@ -57,6 +57,8 @@ pub struct Status {
     pub full: Vec<EntityId>,
     /// Whether a write has waited for its disk longer than a leader would: for 1 s, or more if the disk was slow before.
     pub is_hanging: bool,
+    /// The members of which that is so, among this one and those that it can talk to.
+    pub hanging: Vec<EntityId>,
     /// Whether the leader says that it cannot read the record which this copy needs next, and has not got it from another member yet.
     pub is_starved: bool,
     /// Whether there is a leader, but no majority of the voters takes records: their disks are full or hang, or they have lost their copies. The leader also counts those that

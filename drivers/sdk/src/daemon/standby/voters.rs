@@ -24,7 +24,7 @@ use crate::log::{LogError, Status};
 use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 
-/// A voter that is not heard, or has a full disk, for so long is lost, unless it has said that it leaves: then it is at once,
+/// A voter that is not heard, or has a disk that is full or hangs, for so long is lost, unless it has said that it leaves: then it is at once,
 const LOST: Duration = Duration::from_secs(30);
 /// and from then on a spare is looked for so often.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -71,7 +71,7 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     }
 }
 
-/// Notes from when on each voter that is silent or full is lost. Those that are by now.
+/// Notes from when on each voter that takes no part is lost. Those that are by now.
 fn note_silence(
     silent: &mut BTreeMap<EntityId, Instant>,
     status: &Status,
@@ -314,7 +314,7 @@ async fn pass_on(member: &Member) -> Result<()> {
     }
 }
 
-/// The voters that are heard, and have room on their disks.
+/// The voters that are heard, and whose disks take records.
 pub(super) fn fit_to_lead(status: &Status) -> Vec<EntityId> {
     let voters = status.members.iter().filter(|it| it.votes && it.is_to_vote && takes_part(status, it));
     voters.map(|it| it.node).collect()
