@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use net_sdk::daemon::{Cx, Daemon, Event, Health, Host, Progress, program};
+use net_sdk::daemon::{Cx, Daemon, Event, Health, Host, Progress, Standby, program};
 use net_sdk::{Mesh, rt};
 use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
@@ -222,4 +222,51 @@ fn a_group_goes_on_when_a_replica_is_lost_on_its_way_from_the_node_that_keeps_th
     let heir = hosts::<Count>(&mut all, 2);
     all.run_for(secs(100));
     assert_eq!((group.health(), own.daemons().len(), heir.daemons().len()), (Health::Healthy, 0, 1));
+}
+
+/// Three hosts have a daemon with a standby. Machine 1 runs it, and the disk of machine 2 takes no more records. The host and the handle of machine 0.
+fn beside_a_bad_disk(all: &mut Machines, hangs: bool) -> (Host, Standby, impl Sized + use<>) {
+    let [host, second, third] = [0, 1, 2].map(|at| hosts::<Count>(all, at));
+    let [member, other] = [0, 1].map(|at| {
+        let member = all.on(at, all.node(at).host::<Count>("count").serves().standby(3).spawn()).unwrap();
+        all.run_for(secs(5));
+        member
+    });
+    let moved = member.clone();
+    all.on(0, async move { moved.move_to(id(1)).await.unwrap() });
+    let disk = all.world.disk(2, "node/net-logs/count");
+    if hangs {
+        disk.stall()
+    } else {
+        disk.worsen(1, &DiskFault::Full)
+    }
+    let called = other.clone();
+    all.on(1, async move { called.tell_bytes(vec![7_u8; 200_000]).await.unwrap() });
+    all.run_for(secs(5));
+    (host, member, (second, third, other))
+}
+
+#[test]
+fn a_host_does_not_take_a_vote_away_that_is_needed_beside_a_disk_which_is_full_or_hangs() {
+    for (hangs, is_stopped) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut all = Machines::new(&[""; 3]);
+        let (host, member, _rest) = beside_a_bad_disk(&mut all, hangs);
+        all.on(0, async move {
+            assert_eq!(member.health(), Health::Degraded(1), "{hangs}");
+            if is_stopped {
+                member.stop().await.unwrap();
+            }
+            assert!(host.leave().await.is_err(), "{hangs}, {is_stopped}");
+        });
+    }
+}
+
+#[test]
+fn a_spare_takes_the_vote_of_a_member_whose_disk_hangs() {
+    let mut all = Machines::new(&[""; 4]);
+    let (_host, member, _rest) = beside_a_bad_disk(&mut all, true);
+    let _spare = hosts::<Count>(&mut all, 3);
+    all.run_for(secs(60));
+    all.crash(1);
+    all.on(0, async move { member.call::<u64>(&()).await.unwrap() });
 }

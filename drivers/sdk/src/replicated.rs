@@ -504,7 +504,7 @@ fn is_like(one: &Status, other: &Status) -> bool {
     policy(one) == policy(other)
         && rest(one) == rest(other)
         && (&one.strangers, one.is_outnumbered) == (&other.strangers, other.is_outnumbered)
-        && one.full == other.full
+        && (&one.full, &one.hanging) == (&other.full, &other.hanging)
         && members(one) == members(other)
 }
 
@@ -574,7 +574,8 @@ impl ReplicatedLog {
     /// [through](crate::fold::Folded::through) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
     ///
     /// It writes nothing, and takes a round trip to the leader and one from there to a majority; twice that if others are asking. It waits
-    /// while there is no majority, and for the outcome of what this node has appended before. Dropping the future has no effect.
+    /// while there is no majority, and for the outcome of what was appended here since the log was opened. A record that is
+    /// [in doubt](LogError::Unsure) may still come after it: see [`Self::barrier`]. Dropping the future has no effect.
     pub async fn latest(&self) -> Result<u64, LogError> {
         if net_proto::planted!(LatestLocal) {
             return Ok(self.last());
@@ -582,8 +583,12 @@ impl ReplicatedLog {
         self.group.latest().await
     }
 
-    /// The same by a record: see [`Group::barrier`].
-    pub(crate) async fn barrier(&self) -> Result<u64, LogError> {
+    /// As [`Self::latest`], but by a record that no reader sees; one for all who ask at a time. So `Ok` also proves that the log can be written, and
+    /// settles all that this node has ever appended: what was [in doubt](LogError::Unsure), or under way when its program ended, is in the log up to
+    /// this position or never will be. What was appended through another member may still come.
+    ///
+    /// It takes as long as a record does, and some hundred bytes of [`keep`](ReplicatedLogBuilder::keep). If the future is dropped, that record may still be written.
+    pub async fn barrier(&self) -> Result<u64, LogError> {
         self.group.barrier().await
     }
 

@@ -105,7 +105,9 @@ pub enum LogError {
     #[error("the members of the log cannot be so: {0}")]
     Members(String),
     /// This node's copy of a replicated log ended, or missed records, before the leader's answer came.
-    #[error("the record may be in the log, or not: read the log before you append it again")]
+    #[error(
+        "the record may be in the log, now or later: look for it after a `barrier` before you append it again, or use `append_once`"
+    )]
     Unsure,
     /// The log was closed.
     #[error("the log is closed")]

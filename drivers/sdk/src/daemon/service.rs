@@ -309,7 +309,8 @@ async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcom
     }
     outcome(match order {
         Order::Find(_) => Ok(Outcome::Leads(member.name.clone(), member.log.last())),
-        Order::Confirm(_) => match rt::timeout(QUICKLY, member.log.latest()).await {
+        // Who asks may give up a vote on this word, so it takes voters that can write.
+        Order::Confirm(_) => match rt::timeout(QUICKLY, member.log.barrier()).await {
             Ok(Ok(position)) => Ok(Outcome::Leads(member.name.clone(), position)),
             _ => Ok(Outcome::Elsewhere),
         },

@@ -678,7 +678,7 @@ impl Keeper {
             let due =
                 self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Doubt { answer } });
             due.await.map_err(|_| LogError::Closed)?;
-            // Each question is a record.
+            // Each question goes to a majority.
             pause(&self.log.mesh, CUT_OFF).await;
             self.has_latest(Some(given)).await?;
         }
@@ -686,7 +686,7 @@ impl Keeper {
 
     /// Waits until the plane was `given` all that is committed now. The position of that.
     async fn has_latest(&self, given: Option<&AtomicU64>) -> Result<u64, LogError> {
-        let end = self.log.barrier().await?;
+        let end = self.log.latest().await?;
         while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
             pause(&self.log.mesh, AGAIN).await;
         }

@@ -609,7 +609,7 @@ struct Task {
     barred: BTreeSet<EntityId>,
     /// When a log that is being closed stops waiting for the others.
     until: Option<Instant>,
-    /// What the desk had counted when it was last emptied.
+    /// What the desk had counted when it was last looked at.
     asked: u64,
     questions: u64,
     /// Bytes that a fold held back at the last warning.
@@ -728,9 +728,14 @@ impl Task {
 
     /// Ready when the log is to end.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut is_first = true;
         loop {
             self.shared.bell.doze(cx.waker());
             let now = self.shared.runtime.now();
+            // Later questions ring for another turn. The only voter answers at once, so callers on other threads could keep it in this one.
+            if mem::take(&mut is_first) {
+                self.take_questions(now);
+            }
             let (took, is_done) = self.take(now);
             // Records leave for the followers while they are written here.
             if took | self.tell() | self.store(cx) {
@@ -761,6 +766,13 @@ impl Task {
         moved
     }
 
+    fn take_questions(&mut self, now: Instant) {
+        let questions = lock(&self.shared.state).desk.as_ref().map_or(0, |desk| desk.questions);
+        if mem::replace(&mut self.questions, questions) < questions {
+            self.copy.ask_latest(now, questions);
+        }
+    }
+
     /// Takes what callers want. Whether there was anything, and whether the log is closed and all of it is committed.
     fn take(&mut self, now: Instant) -> (bool, bool) {
         let mut state = lock(&self.shared.state);
@@ -771,7 +783,6 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
-        let is_asked = mem::replace(&mut self.questions, desk.questions) < desk.questions;
         let (stays, is_settled) = (mem::take(&mut desk.stays), desk.unsettled() == 0);
         if desk.ready.is_empty() && self.copy.has_room() {
             desk.ready = desk.take().into();
@@ -810,9 +821,6 @@ impl Task {
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
-        if is_asked {
-            self.copy.ask_latest(now, self.questions);
-        }
         if is_closing {
             self.until.get_or_insert(now + LINGER);
         }

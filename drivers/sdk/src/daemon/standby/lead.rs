@@ -243,7 +243,7 @@ async fn step_in<D: Daemon>(member: &Member) -> Result<()> {
             continue;
         }
         // This copy may only be behind.
-        let Ok(latest) = member.log.latest().await else { continue };
+        let Ok(latest) = member.log.barrier().await else { continue };
         let (ledger, status) = (member.book.through(latest).await?, member.log.status());
         let next = with_spare(&ledger, &status, &[me]);
         let is_needed = ledger.leader() == last && ledger.is_vacant(status.term) && !has_say(&status, me);
@@ -319,7 +319,7 @@ async fn relieve_in<D: Daemon>(member: &Member, term: u64) -> Result<()> {
         return taken;
     }
     // This copy may only be behind.
-    let Ok(last) = log.latest().await else { return Ok(()) };
+    let Ok(last) = log.barrier().await else { return Ok(()) };
     let is_vacant = book.through(last).await?.is_vacant(term);
     if is_vacant && could_run::<D>(member).await? {
         tracing::warn!(daemon = %member.name, "the leader of its log does not run a daemon: this node asks for the lead");
