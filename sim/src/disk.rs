@@ -400,6 +400,13 @@ impl Disk {
         self.medium().files.get(name).map(|inode| inode.view.clone())
     }
 
+    /// What [`StoreOp::List`] would answer, in order. No fault hits that, and it counts as no operation.
+    pub fn names(&self) -> Vec<String> {
+        let mut names = names_in("", self.medium().files.keys());
+        names.sort();
+        names
+    }
+
     /// Shows `look` the name of each file and what is synced of it, from the last name on, until it finds something. No fault hits that.
     pub fn find_synced<T>(&self, mut look: impl FnMut(&str, &[u8]) -> Option<T>) -> Option<T> {
         self.medium().files.iter().rev().find_map(|(name, inode)| look(name, &inode.medium))

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
-use net_proto::storage::{StoreOp, Stored};
+use net_proto::storage::StoreOp;
 use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Start, Status};
 use net_sdk::{EntityId, Identity, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
@@ -362,11 +362,8 @@ impl Crew {
 
     /// The names in a folder that begin so, in order. Those of records begin with `0`.
     pub fn files(&self, node: u32, which: &str, prefix: &str) -> Vec<String> {
-        let Ok(Stored::Names(mut names)) = self.folder(node, which).hold().run(StoreOp::List) else {
-            return Vec::new();
-        };
+        let mut names = self.folder(node, which).names();
         names.retain(|name| name.starts_with(prefix));
-        names.sort();
         names
     }
 

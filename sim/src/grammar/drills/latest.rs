@@ -1,10 +1,19 @@
 //! Questions for the latest. They take a majority, but no disk.
 
-use net_sdk::log::Stall;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use net_sdk::log::{LogError, Stall};
+use net_sdk::rt;
 
 use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
+use crate::LinkConfig;
 use crate::grammar::work::ms;
+
+/// So many ask at each member, and each so often.
+const CALLERS: usize = 3;
+const QUESTIONS: usize = 40;
 
 /// It is more patient than the others, and still has a learner.
 pub(super) fn deposed(crew: &mut Crew) -> Outcome {
@@ -81,4 +90,43 @@ pub(super) fn lost(crew: &mut Crew) -> Outcome {
     crew.open(&[node])?;
     let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
     crew.equal("linearizable: the latest is what was confirmed before", latest, last)
+}
+
+/// Most come while the question of another one is under way, and after a record that its answer does not have. Only one member appends: each
+/// waits for its own records, and so would get the others, too.
+pub(super) fn shared(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    // Its answers are on their way for long.
+    crew.world.set_links(1, SPARE, &LinkConfig::delay(ms(30)));
+    let (writer, confirmed) = (crew.case([1, 2]), Arc::new(AtomicU64::new(0)));
+    let mut calls = Vec::new();
+    for node in [1, 2, 3, SPARE].repeat(CALLERS) {
+        let (log, confirmed) = (crew.log(node), confirmed.clone());
+        let pauses = [(); QUESTIONS].map(|()| ms(crew.rng.below(30)));
+        let call = crew.begins(node, async move {
+            for pause in pauses {
+                rt::sleep(pause).await;
+                let before = confirmed.load(Ordering::Relaxed);
+                let last = match node == writer {
+                    true => log.append(Kind::Plain.record(0))?.await?,
+                    false => log.latest().await?,
+                };
+                if last < before {
+                    return Ok(Some((last, before)));
+                }
+                confirmed.fetch_max(last, Ordering::Relaxed);
+            }
+            Ok::<_, LogError>(None)
+        });
+        calls.push((node, call));
+    }
+    for (node, call) in calls {
+        if let Some((last, before)) = crew.succeeds("latest: each caller gets it", &call)? {
+            let rule = format!("linearizable: the latest at {node} is what was confirmed before");
+            return crew.equal(&rule, last, before);
+        }
+    }
+    Ok(())
 }

@@ -151,6 +151,7 @@ const ALL: &[(&str, Drill)] = &[
     ("the latest is asked for while no record can be written", latest::blocked),
     ("a question for the latest is lost with a member", latest::lost),
     ("a member opens the log again and again while nothing is committed", appends::reopened),
+    ("several callers at each member ask for the latest", latest::shared),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

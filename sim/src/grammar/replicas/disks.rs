@@ -7,7 +7,6 @@ use std::ops::Range;
 
 use net_proto::bus::mesh::Image;
 use net_proto::codec::Reader;
-use net_proto::storage::{StoreOp, Stored};
 
 use super::commits::{Commit, HEADER, backwards, commits, most, oldest};
 use super::kept::{Mark, numbers, remembers};
@@ -43,7 +42,7 @@ pub(super) fn parts(snapshots: &Disk) -> BTreeSet<String> {
         let mut words = file.split('.');
         Some(format!("{}.{}.part", words.next()?, words.next()?))
     };
-    names(snapshots).iter().filter_map(part).collect()
+    snapshots.names().iter().filter_map(part).collect()
 }
 
 /// The folders of each node, on its first disk and on its second.
@@ -51,15 +50,9 @@ pub(super) fn folders(world: &World, nodes: u32) -> Vec<[Disk; 2]> {
     (0..nodes).map(|node| [0, 1].map(|disk| folder(world, node, disk))).collect()
 }
 
-/// None if the disk fails just now.
-fn names(disk: &Disk) -> Vec<String> {
-    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { return Vec::new() };
-    names
-}
-
 /// The files with records: name and content.
 fn files(disk: &Disk) -> Vec<(String, Vec<u8>)> {
-    let names = names(disk).into_iter().filter(|name| name.starts_with('0'));
+    let names = disk.names().into_iter().filter(|name| name.starts_with('0'));
     names.filter_map(|name| disk.content(&name).map(|bytes| (name, bytes))).collect()
 }
 
@@ -116,7 +109,7 @@ pub(super) fn spoil_snapshots(world: &World, truth: &Truth, node: u32) {
     truth.of(node, |it| it.is_damaged = true);
     for within in ["snapshots", "fold-sum", "fold-list", "fold-spare", "fold-netdb"] {
         let disk = world.disk(node, format!("{}/{within}", path(truth.of(node, |it| it.disk))));
-        for name in names(&disk) {
+        for name in disk.names() {
             let mut bytes = disk.content(&name).unwrap_or_default();
             let middle = bytes.len() / 2;
             if let Some(byte) = bytes.get_mut(middle) {
@@ -151,7 +144,7 @@ pub(super) fn back_up(world: &World, truth: &Truth, node: u32) {
     }
     for within in ["", "/snapshots"] {
         let [old, new] = [0, 1].map(|disk| world.disk(node, path(disk) + within));
-        for name in names(&old) {
+        for name in old.names() {
             new.put(&name, &old.content(&name).unwrap_or_default());
         }
     }
@@ -209,7 +202,7 @@ pub(super) fn is_named(snapshot: &str) -> bool {
 
 /// A file that stands in for records, though a loss of power could still harm it.
 fn unsynced(disk: &Disk, stands_in: impl Fn(&str) -> bool) -> Option<String> {
-    names(disk)
+    disk.names()
         .into_iter()
         .filter(|name| stands_in(name))
         .find(|name| disk.content(name) != disk.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec())))
@@ -232,7 +225,7 @@ pub(super) fn covers_all(world: &World, work: &Work, truth: &Truth, node: u32) -
     let path = |node| path(truth.of(node, |it| it.disk));
     let first = (0..work.nodes).filter_map(|it| oldest(&world.disk(it, path(it)))).max().unwrap_or(1);
     let snapshots = |node| world.disk(node, path(node) + "/snapshots");
-    let files: Vec<String> = (0..work.nodes).flat_map(|it| names(&snapshots(it))).collect();
+    let files: Vec<String> = (0..work.nodes).flat_map(|it| snapshots(it).names()).collect();
     files.iter().filter_map(|file| snapshot_in(file)).all(|(fold, _)| covers(&snapshots(node), fold, first))
 }
 
@@ -337,7 +330,7 @@ pub(super) fn has_trimmed(world: &World, work: &Work, truth: &Truth, node: u32, 
 pub(super) fn stock(world: &World, truth: &Truth, node: u32) -> String {
     let disk = truth.of(node, |it| it.disk);
     let (records, snapshots) =
-        (folder(world, node, disk), names(&world.disk(node, path(disk) + "/snapshots")));
+        (folder(world, node, disk), world.disk(node, path(disk) + "/snapshots").names());
     format!("{} bytes from {:?} on, and {snapshots:?}", size(&records), oldest(&records))
 }
 

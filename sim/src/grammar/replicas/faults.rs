@@ -225,7 +225,9 @@ fn happen(world: &mut World, fault: Fault, work: &Work, truth: &Truth) {
             world.at(world.now() + fault.at, move |world| disks::rot(world, &truth, node));
         }
         What::Disk(node, DiskFault::Errors(_) | DiskFault::Full) => {
-            truth.of(node, |it| it.may_fail = true);
+            // It excuses nothing that comes before it.
+            let truth = truth.clone();
+            world.at(world.now() + fault.at, move |_| truth.of(node, |it| it.may_fail = true));
             world.schedule_fault(fault);
         }
         _ => world.schedule_fault(fault),

@@ -124,6 +124,10 @@ fn make_room(world: &mut World, work: &Work, truth: &Truth, limit: Duration) -> 
         world
             .eventually(limit, &what, |world| disks::has_trimmed(world, work, truth, node, before))
             .map_err(|failure| {
+                // Another rule may have ended the wait.
+                if !failure.what.starts_with("room") {
+                    return failure;
+                }
                 let has = disks::stock(world, truth, node);
                 Failure {
                     what: format!("{}; up to {before} all should be gone, and it has {has}", failure.what),

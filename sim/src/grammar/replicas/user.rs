@@ -787,6 +787,15 @@ impl User {
         Ok(())
     }
 
+    /// A second caller on this node, who often comes while the question of the first one is under way.
+    async fn asks_meanwhile(self, log: ReplicatedLog, pause: Duration) {
+        rt::sleep(pause).await;
+        let call = self.truth.now();
+        if let Ok(latest) = log.latest().await {
+            self.judge(self.truth.ends_at(call, latest));
+        }
+    }
+
     /// Asks for the latest record, and looks at the state that has it.
     async fn asks(self, log: ReplicatedLog, fold: Option<Folded<Sum>>) -> Ended {
         let mut rng = self.rng(2);
@@ -800,7 +809,12 @@ impl User {
                 return pending().await;
             }
             let (call, read) = (self.truth.now(), self.truth.of(self.node, |it| it.read));
-            let latest = log.latest().await?;
+            if self.work.asks_twice() && !self.truth.is_over() {
+                let pause = self.work.rtt() * rng.below(20) as u32 / 10;
+                drop(rt::spawn(self.clone().asks_meanwhile(log.clone(), pause)));
+            }
+            // A barrier promises the same, and leaves records that no reader sees.
+            let latest = if rng.chance(250_000) { log.barrier().await? } else { log.latest().await? };
             // Who begins behind removed records does not see what became of its own.
             if !self.work.trims && !self.truth.is(Phase::Errands) {
                 let aside: BTreeSet<u64> = log.aside().iter().filter_map(|it| number(&it.value)).collect();

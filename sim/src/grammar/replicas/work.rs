@@ -284,6 +284,11 @@ impl Work {
         matches!(self.seed % 20, 2 | 6 | 16)
     }
 
+    /// Whether each question for the latest is followed by another one, within two round trips.
+    pub const fn asks_twice(&self) -> bool {
+        self.seed.is_multiple_of(3)
+    }
+
     /// How many groups do the jobs, where there are workers.
     pub const fn groups(&self) -> usize {
         if self.seed.is_multiple_of(3) { 1 } else { 2 }

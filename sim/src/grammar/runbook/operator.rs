@@ -5,7 +5,6 @@ use std::fmt::{Debug, Display};
 use std::sync::mpsc::channel;
 
 use net_proto::identity::EntityId;
-use net_proto::storage::{StoreOp, Stored};
 use net_proto::time::Duration;
 use net_sdk::log::{Status, WhenFull};
 use net_sdk::{Mesh, RemoteLog, rt};
@@ -225,11 +224,7 @@ impl Operator {
 
     /// The names in a folder, in order.
     pub fn files(&self, node: u32, which: &str) -> Vec<String> {
-        let Ok(Stored::Names(mut names)) = self.folder(node, which).hold().run(StoreOp::List) else {
-            return Vec::new();
-        };
-        names.sort();
-        names
+        self.folder(node, which).names()
     }
 
     /// All files at one moment, as a snapshot of the machine has them.
