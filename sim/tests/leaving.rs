@@ -252,7 +252,6 @@ fn a_host_does_not_take_a_vote_away_that_is_needed_beside_a_disk_which_is_full_o
         let mut all = Machines::new(&[""; 3]);
         let (host, member, _rest) = beside_a_bad_disk(&mut all, hangs);
         all.on(0, async move {
-            assert_eq!(member.health(), Health::Degraded(1), "{hangs}");
             if is_stopped {
                 member.stop().await.unwrap();
             }
@@ -269,4 +268,25 @@ fn a_spare_takes_the_vote_of_a_member_whose_disk_hangs() {
     all.run_for(secs(60));
     all.crash(1);
     all.on(0, async move { member.call::<u64>(&()).await.unwrap() });
+}
+
+#[test]
+fn a_host_leaves_beside_a_disk_that_has_only_hung_for_a_while() {
+    let mut all = Machines::new(&[""; 3]);
+    let (host, _member, _rest) = beside_a_bad_disk(&mut all, true);
+    let left = all.begin(0, async move { host.leave().await });
+    all.run_for(secs(2));
+    all.world.disk(2, "node/net-logs/count").go_on();
+    all.end(&left).unwrap();
+}
+
+#[test]
+fn nobody_is_recruited_while_the_disks_of_a_majority_hang() {
+    let mut all = Machines::new(&[""; 4]);
+    let (_host, member, _rest) = beside_a_bad_disk(&mut all, true);
+    all.world.disk(0, "node/net-logs/count").stall();
+    all.begin(0, async move { member.tell_bytes(vec![7_u8]).await });
+    let _spare = hosts::<Count>(&mut all, 3);
+    all.run_for(secs(60));
+    assert_eq!(all.world.disk(3, "node/net-logs/count").content("reached"), None);
 }

@@ -504,7 +504,7 @@ fn is_like(one: &Status, other: &Status) -> bool {
     policy(one) == policy(other)
         && rest(one) == rest(other)
         && (&one.strangers, one.is_outnumbered) == (&other.strangers, other.is_outnumbered)
-        && (&one.full, &one.hanging) == (&other.full, &other.hanging)
+        && one.full == other.full
         && members(one) == members(other)
 }
 
@@ -636,6 +636,11 @@ impl ReplicatedLog {
     /// future loses nothing.
     pub async fn changed(&self, since: &Status) -> Result<Status, LogError> {
         self.group.until(|now| !is_like(now, since)).await
+    }
+
+    /// Waits until the status is so, also where [`Self::changed`] would not wake: disks hang and go on too often for that.
+    pub(crate) async fn until(&self, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+        self.group.until(is).await
     }
 
     /// From now on these 1 to 7 nodes are to vote, and no others. Each gets the records up to now before it does, so it has to have the log

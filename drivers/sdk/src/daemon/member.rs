@@ -107,12 +107,11 @@ impl Member {
         running.map_or_else(Vec::new, |(shared, _)| shared.lines())
     }
 
-    /// How many voters lack. `None`: no majority is left, as far as this node can hear. Disks that hang do not decide that, as all may be
-    /// slow for a moment.
+    /// How many voters lack. `None`: no majority is left, as far as this node can hear.
     pub(super) fn lacking(&self, status: &Status) -> Option<usize> {
-        let there = status.members.iter().filter(|member| member.votes && is_there(status, member)).count();
-        let goes_on = self.end.get().is_none() && 2 * there > status.voters().count();
-        goes_on.then(|| self.voters.saturating_sub(voting(status)))
+        let voting = voting(status);
+        let goes_on = self.end.get().is_none() && 2 * voting > status.voters().count();
+        goes_on.then(|| self.voters.saturating_sub(voting))
     }
 
     /// Whether a node may move it. Members could do so by the log, for as long as they may host it: its list keeps a voter that has lost
@@ -184,9 +183,6 @@ impl Member {
                 (true, true) if status.full.contains(&member.node) => {
                     Err(Refusal::Cannot("its disk is full".into()).into())
                 }
-                (true, true) if status.hanging.contains(&member.node) => {
-                    Err(Refusal::Cannot("its disk hangs".into()).into())
-                }
                 (true, true) => Ok(1000),
                 (true, false) => Err(Failure::Unreachable),
                 (false, _) => Err(no_vote()),
@@ -248,14 +244,9 @@ impl Member {
     }
 }
 
-/// Whether a member is heard, has not lost the copy that votes, and has room on its disk.
-fn is_there(status: &Status, member: &MemberStatus) -> bool {
-    member.is_heard && !member.has_lost_vote && !status.full.contains(&member.node)
-}
-
-/// The same, and that disk does not hang: else it confirms no record.
+/// Whether a member is heard, has not lost the copy that votes, and has room on its disk: else it confirms no record.
 pub(super) fn takes_part(status: &Status, member: &MemberStatus) -> bool {
-    is_there(status, member) && !status.hanging.contains(&member.node)
+    member.is_heard && !member.has_lost_vote && !status.full.contains(&member.node)
 }
 
 /// Of how many voters that is so, this node included.

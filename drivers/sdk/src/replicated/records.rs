@@ -145,9 +145,9 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Last => Answer::Position(log.last()),
         Asked::Latest => {
             let outcome = rt::first(log.latest(), time_is_over).await;
-            Answer::Position(
-                outcome.map_err(|()| Refused::new("this member reaches no majority: ask another one"))??,
-            )
+            Answer::Position(outcome.map_err(|()| {
+                Refused::new("this member reaches no majority, or its records wait for one: ask another one")
+            })??)
         }
         Asked::Read(from, most) => {
             let (tail, group, mesh) = (log.tail(Start::At(from)), log.group.clone(), log.mesh.clone());

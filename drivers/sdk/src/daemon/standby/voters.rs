@@ -20,7 +20,7 @@ use crate::daemon::member::{Member, takes_part};
 use crate::daemon::plan::Joining;
 use crate::daemon::recruit::{self, Promises};
 use crate::daemon::{DaemonError, Result};
-use crate::log::{LogError, Status};
+use crate::log::{LogError, MemberStatus, Status};
 use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 
@@ -32,6 +32,8 @@ const AGAIN: Duration = Duration::from_secs(2);
 const PASSES: Duration = Duration::from_secs(10);
 /// and how often it looks how far that is.
 const LOOKS: Duration = Duration::from_millis(100);
+/// So long it then waits for a disk that hangs, if the others are no majority without that.
+const HICCUP: Duration = Duration::from_secs(5);
 /// A recruit that is not needed for so long is dismissed.
 const NEEDLESS: Duration = Duration::from_secs(60);
 
@@ -65,13 +67,16 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
             let Some(due) = due else { return pending::<()>().await };
             rt::sleep_until(&*member.mesh.inner.runtime, due).await;
         };
-        if let Ok(Err(why)) = rt::first(member.log.changed(&status), time).await {
+        let hangs = member.log.until(|now| now.hanging != status.hanging);
+        if let Ok(Ok(Err(why)) | Err(Err(why))) =
+            rt::first(rt::first(member.log.changed(&status), hangs), time).await
+        {
             return Err(of_log(why));
         }
     }
 }
 
-/// Notes from when on each voter that takes no part is lost. Those that are by now.
+/// Notes from when on each voter is lost that takes no part, or whose disk hangs. Those that are by now.
 fn note_silence(
     silent: &mut BTreeMap<EntityId, Instant>,
     status: &Status,
@@ -81,7 +86,9 @@ fn note_silence(
     let due = |node: EntityId| {
         if ledger.leaves(&node) { now } else { silent.get(&node).copied().unwrap_or(now + LOST) }
     };
-    let lacking = status.members.iter().filter(|member| member.is_to_vote && !takes_part(status, member));
+    // While too few can write no spare gets a vote, and one host after the other would be recruited.
+    let hangs = |member: &MemberStatus| status.hanging.contains(&member.node) && !status.is_blocked;
+    let lacking = status.members.iter().filter(|it| it.is_to_vote && (!takes_part(status, it) || hangs(it)));
     *silent = lacking.map(|member| (member.node, due(member.node))).collect();
     silent.iter().filter(|(_, due)| **due <= now).map(|(node, _)| *node).collect()
 }
@@ -153,7 +160,8 @@ async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Re
 
 /// The members that could get a vote.
 pub(super) fn spares(status: &Status) -> Vec<EntityId> {
-    status.members.iter().filter(|it| !it.is_to_vote && takes_part(status, it)).map(|it| it.node).collect()
+    let spares = status.members.iter().filter(|it| !it.is_to_vote && takes_part(status, it));
+    spares.map(|it| it.node).filter(|node| !status.hanging.contains(node)).collect()
 }
 
 /// Who is to vote if one of these spares takes the place of a voter that does not lead, of one that lacks if there is such a one.
@@ -248,6 +256,12 @@ pub(super) async fn offer_vote(member: &Member) -> Option<MutexGuard<'_, ()>> {
 /// `Ok`: the daemon can do without this node, and without all that leave before it. Those that leave later see to the same.
 async fn may_go(member: &Member, has_word: bool) -> Result<()> {
     let me = member.mesh.id();
+    // A disk that is only slow for a moment is no reason to stay.
+    let can_spare = |now: &Status| {
+        let others = now.voters().filter(|voter| *voter != me && !now.hanging.contains(voter));
+        now.hanging.is_empty() || !has_say(now, me) || 2 * others.count() > now.voters().count()
+    };
+    _ = rt::timeout(HICCUP, member.log.until(can_spare)).await;
     let ledger = member.book.read().await?;
     let before = ledger.leaving_before(&me).filter(|_| has_word);
     // To have the lead is not enough: a member that stands aside only passes it on.
@@ -257,6 +271,8 @@ async fn may_go(member: &Member, has_word: bool) -> Result<()> {
     for (node, verdict) in out.iter_mut().filter(|(node, verdict)| *node != me && verdict.is_ok()) {
         if before.as_ref().is_some_and(|before| before.contains(&*node)) {
             *verdict = Err(Failure::Refused(Refusal::Cannot("it leaves, too".into())));
+        } else if status.hanging.contains(node) {
+            *verdict = Err(Failure::Refused(Refusal::Cannot("its disk hangs".into())));
         } else if status.leader == Some(me) || has_run_last {
             *verdict = Err(Failure::Refused(Refusal::Cannot("it has not taken the daemon over".into())));
         }
@@ -314,7 +330,7 @@ async fn pass_on(member: &Member) -> Result<()> {
     }
 }
 
-/// The voters that are heard, and whose disks take records.
+/// The voters that are heard, and have room on their disks.
 pub(super) fn fit_to_lead(status: &Status) -> Vec<EntityId> {
     let voters = status.members.iter().filter(|it| it.votes && it.is_to_vote && takes_part(status, it));
     voters.map(|it| it.node).collect()
