@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use net_proto::storage::{StoreOp, Stored};
 use net_sdk::fold::Folded;
 use net_sdk::log::{Entry, LogError, Refused, Start};
 use net_sdk::{Guard, ReplicatedLog, Right, rt};
@@ -31,19 +30,14 @@ async fn count(log: ReplicatedLog) -> u64 {
     Count::clone(&state).0
 }
 
-fn names(disk: &Disk) -> Vec<String> {
-    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
-    names
-}
-
 /// How many files with records there are.
 fn files(disk: &Disk) -> usize {
-    names(disk).iter().filter(|file| file.starts_with('0')).count()
+    disk.names().iter().filter(|file| file.starts_with('0')).count()
 }
 
 /// Bytes of the files whose names are so.
 fn bytes(disk: &Disk, is: impl Fn(&str) -> bool) -> usize {
-    names(disk).iter().filter(|file| is(file)).filter_map(|file| disk.content(file)).map(|it| it.len()).sum()
+    disk.names().iter().filter(|file| is(file)).filter_map(|file| disk.content(file)).map(|it| it.len()).sum()
 }
 
 /// Appends three times as much as is kept, and waits until that is trimmed. The position of the last of these 100 records.
@@ -250,7 +244,7 @@ fn a_fold_waits_for_the_snapshot_that_takes_the_place_of_a_damaged_one() {
     all.run_for(secs(2));
     all.crash(1);
     let disk = all.world.disk(1, "node/net-logs/orders/snapshots");
-    names(&disk).iter().for_each(|file| disk.put(file, b"damaged"));
+    disk.names().iter().for_each(|file| disk.put(file, b"damaged"));
     all.start(1);
     disk.worsen(0, &DiskFault::Slow(secs(1)));
     all.open([1], |log| log.voters([id(0)]).keep(KEEP));
@@ -279,7 +273,7 @@ fn distant_members_that_compute_no_fold_trim_under_load() {
     });
     for host in 0..3 {
         let disk = all.world.disk(host, "node/net-logs/orders");
-        let oldest = || names(&disk).into_iter().filter(|file| file.starts_with('0')).min();
+        let oldest = || disk.names().into_iter().filter(|file| file.starts_with('0')).min();
         let first = oldest();
         all.world.eventually(secs(10), "it trims", |_| oldest() != first).unwrap();
     }
@@ -348,7 +342,7 @@ fn a_fold_waits_for_the_last_holder_of_its_snapshot_however_often_its_copy_is_op
     fill(&mut all, 2);
     all.crash(2);
     let disk = all.world.disk(1, "node/net-logs/orders/snapshots");
-    names(&disk).iter().for_each(|file| disk.put(file, b"damaged"));
+    disk.names().iter().for_each(|file| disk.put(file, b"damaged"));
     for _ in 0..2 {
         all.crash(1);
         all.start(1);
@@ -376,7 +370,7 @@ fn a_fold_waits_a_while_for_a_learner_that_has_its_snapshot() {
     fill(&mut all, 0);
     all.crash(0);
     let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
-    names(&disk).iter().for_each(|file| disk.put(file, b"damaged"));
+    disk.names().iter().for_each(|file| disk.put(file, b"damaged"));
     all.world.partition(&[0], &[1], true);
     all.start(0);
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));

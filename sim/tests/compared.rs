@@ -12,7 +12,6 @@ use crate::common::machines::{Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs, warnings};
 use crate::lifetime::{First, LOG, Second, Stock, open, restart, three, write};
-use crate::mended::names;
 
 /// What a machine finds of the others, in their order.
 fn compare(all: &mut Machines, host: u32, fold: &'static str) -> Vec<Verdict> {
@@ -97,8 +96,8 @@ fn a_member_that_lags_or_is_away_does_not_differ_and_a_comparison_ends_with_its_
 }
 
 fn copy(from: &Disk, to: &Disk) {
-    names(to).into_iter().for_each(|file| _ = to.hold().run(StoreOp::Remove { file }));
-    names(from).iter().for_each(|name| to.put(name, &from.content(name).expect("it is there")));
+    to.names().into_iter().for_each(|file| _ = to.hold().run(StoreOp::Remove { file }));
+    from.names().iter().for_each(|name| to.put(name, &from.content(name).expect("it is there")));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use net_sdk::{ReplicatedLog, rt};
 use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
-use crate::mended::{LOG, SNAPSHOTS, names};
+use crate::mended::{LOG, SNAPSHOTS};
 
 const N: u32 = 4;
 
@@ -109,7 +109,7 @@ impl Storm {
         self.down(host);
         for dir in [LOG, SNAPSHOTS, "node/net-logs/orders/folds"] {
             let disk = self.all.world.disk(host, dir);
-            for file in names(&disk) {
+            for file in disk.names() {
                 _ = disk.hold().run(StoreOp::Remove { file });
             }
         }
@@ -142,7 +142,7 @@ impl Storm {
 
     fn damage(&mut self, host: u32, n: u64) {
         let (disk, sought) = (self.all.world.disk(host, LOG), format!("rec-{n:06}").into_bytes());
-        for file in names(&disk) {
+        for file in disk.names() {
             let Some(mut bytes) = disk.content(&file) else { continue };
             if let Some(at) = find(&bytes, &sought) {
                 bytes[at] ^= 1;
@@ -308,7 +308,7 @@ impl Storm {
                     (0..N).for_each(|it| if it == host { self.down(it) } else { self.wipe(it) });
                     // The newest mark `replica`, or none.
                     let disk = self.all.world.disk(host, LOG);
-                    let file = names(&disk).into_iter().filter(|it| it.starts_with('0')).max().unwrap();
+                    let file = disk.names().into_iter().filter(|it| it.starts_with('0')).max().unwrap();
                     let mut bytes = disk.content(&file).unwrap();
                     let own = id(host).0;
                     let at = bytes.windows(32).rposition(|it| it == own).filter(|_| self.below(3) > 0);

@@ -13,7 +13,7 @@ use crate::common::tally::KEEP;
 use crate::dropouts::voters;
 use crate::forgetful::{backup, confirms, put_back, put_back_founder, text_at, three};
 use crate::holes::{elect, put};
-use crate::mended::{LOG, SNAPSHOTS, names, write};
+use crate::mended::{LOG, SNAPSHOTS, write};
 
 /// The operator sees the stranger, stops it, and does what was overlooked: `restore`. The others have had an election meanwhile.
 #[test]
@@ -154,14 +154,14 @@ fn parted(keep: u64, has_fold: bool) -> Machines {
     }
     write(&mut all, 3, 1);
     let (earlier, shelf) = (backup(&all, 1), all.world.disk(1, SNAPSHOTS));
-    let saved = Vec::from_iter(names(&shelf).into_iter().filter_map(|it| Some((shelf.content(&it)?, it))));
+    let saved = Vec::from_iter(shelf.names().into_iter().filter_map(|it| Some((shelf.content(&it)?, it))));
     (2..4).for_each(|host| all.crash(host));
     put(&mut all, 0, "stray");
     write(&mut all, 0, if has_fold { 120 } else { 5 });
     all.world.pause(0);
     all.crash(1);
     put_back(&mut all, 1, &earlier);
-    names(&shelf).into_iter().for_each(|file| _ = shelf.hold().run(StoreOp::Remove { file }));
+    shelf.names().into_iter().for_each(|file| _ = shelf.hold().run(StoreOp::Remove { file }));
     saved.iter().for_each(|(bytes, name)| shelf.put(name, bytes));
     (1..3).for_each(|host| all.start(host));
     all.open(1..3, |log| log.keep(KEEP));

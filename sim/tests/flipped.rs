@@ -5,7 +5,7 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
-use crate::mended::{LOG, SNAPSHOTS, counts, names, read, write};
+use crate::mended::{LOG, SNAPSHOTS, counts, read, write};
 
 fn elect(all: &mut Machines, host: u32) {
     let log = all.log(host);
@@ -16,7 +16,7 @@ fn elect(all: &mut Machines, host: u32) {
 fn flip(all: &mut Machines, host: u32, at: impl Fn(&[u8], bool) -> Option<usize>) {
     all.crash(host);
     let disk = all.world.disk(host, LOG);
-    let files = Vec::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    let files = Vec::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')));
     let place = |file: &String| at(&disk.content(file)?, files.last() == Some(file));
     let (file, at) = files.iter().find_map(|file| Some((file, place(file)?))).expect("there is one");
     let mut bytes = disk.content(file).expect("a file");

@@ -9,18 +9,18 @@ use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
 use crate::holes::{members, put};
-use crate::mended::{LOG, names, read, write};
+use crate::mended::{LOG, read, write};
 
 pub type Backup = Vec<(String, Vec<u8>)>;
 
 pub fn backup(all: &Machines, host: u32) -> Backup {
     let disk = all.world.disk(host, LOG);
-    names(&disk).into_iter().filter_map(|name| Some((name.clone(), disk.content(&name)?))).collect()
+    disk.names().into_iter().filter_map(|name| Some((name.clone(), disk.content(&name)?))).collect()
 }
 
 pub fn put_back(all: &mut Machines, host: u32, files: &Backup) {
     let disk = all.world.disk(host, LOG);
-    names(&disk).into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+    disk.names().into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
     files.iter().for_each(|(name, bytes)| disk.put(name, bytes));
 }
 
@@ -96,7 +96,7 @@ fn and_while_it_runs_if_a_voter_has_lost_its_last_milliseconds() {
     let disk = all.world.disk(1, LOG);
     let note = disk.content("reached").expect("a note");
     let end = u64::from_le_bytes(note[4..12].try_into().unwrap()) as usize;
-    let file = names(&disk).into_iter().filter(|it| it.starts_with('0')).max().expect("a file");
+    let file = disk.names().into_iter().filter(|it| it.starts_with('0')).max().expect("a file");
     disk.put(&file, &disk.content(&file).expect("it is there")[..end]);
     (1..3).for_each(|host| all.start(host));
     all.open(1..3, |log| log);
@@ -189,7 +189,7 @@ fn a_node_that_has_lost_its_copy_does_not_say_that_the_log_is_empty_when_it_meet
 /// Turns over a bit of the n-th run of the log's own in the files of a machine; from the end if `n` is negative.
 fn damage_own(all: &mut Machines, host: u32, n: isize) {
     let disk = all.world.disk(host, LOG);
-    let mut files = Vec::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    let mut files = Vec::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')));
     files.sort();
     let mut places = Vec::new();
     for file in files {
@@ -226,7 +226,7 @@ fn rebuilt(is_mended: bool, keep: u64, records: usize) -> Machines {
     all.open([0], |log| log.keep(keep));
     assert_eq!(read(&mut all, 0, &written), written);
     write(&mut all, 0, 2);
-    assert_eq!(names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with("patch")), is_mended);
+    assert_eq!(all.world.disk(0, LOG).names().iter().any(|it| it.starts_with("patch")), is_mended);
     // The majority is lost, and the newest commit with the vote is damaged.
     (0..3).for_each(|host| all.crash(host));
     (1..3).for_each(|host| put_back(&mut all, host, &Backup::new()));
@@ -245,7 +245,7 @@ fn rebuilt(is_mended: bool, keep: u64, records: usize) -> Machines {
 
 /// The leader removes the file with this number, and machine 2 begins to open the log.
 fn join_behind(all: &mut Machines, file: &str) -> Later<Result<(), LogError>> {
-    while names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with('0') && it[..8] <= *file) {
+    while all.world.disk(0, LOG).names().iter().any(|it| it.starts_with('0') && it[..8] <= *file) {
         write(all, 0, 4);
     }
     let how = all.node(2).log("orders").voters([id(0)]);

@@ -14,7 +14,7 @@ use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 use crate::holes::elect;
-use crate::mended::{SNAPSHOTS, names};
+use crate::mended::SNAPSHOTS;
 
 /// Its snapshot takes several round trips. Like a database, it goes on without records that nobody has.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -51,7 +51,7 @@ async fn compute<F: Fold + Clone>(log: ReplicatedLog) -> F {
 
 /// The files with snapshots of a fold on machine 2, the newest last.
 fn snapshots(all: &Machines, fold: &str) -> Vec<String> {
-    let mut files = names(&all.world.disk(2, SNAPSHOTS));
+    let mut files = all.world.disk(2, SNAPSHOTS).names();
     files.retain(|it| it.contains(fold) && it.rsplit('.').next().is_some_and(|end| end.contains('-')));
     files.sort_by_key(|it| u64::from_str_radix(it.split('.').nth(2).unwrap(), 16).unwrap());
     files
@@ -137,7 +137,7 @@ fn order_recovery(all: &mut Machines) -> Result<(), String> {
 /// Removes the file that a refusal names first.
 fn follow(all: &Machines, refusal: &str) {
     let disk = all.world.disk(2, SNAPSHOTS);
-    let file = refusal.split('`').find(|word| names(&disk).iter().any(|it| it == word)).expect(refusal);
+    let file = refusal.split('`').find(|word| disk.names().iter().any(|it| it == word)).expect(refusal);
     disk.hold().run(StoreOp::Remove { file: file.into() }).unwrap();
 }
 

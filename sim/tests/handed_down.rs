@@ -11,7 +11,7 @@ use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 use crate::holes::{damage, elect, members, put, restart_damaged};
-use crate::mended::{LOG, SNAPSHOTS, names, read};
+use crate::mended::{LOG, SNAPSHOTS, read};
 use crate::neighbours::write;
 
 fn restart(all: &mut Machines, host: u32, keep: u64) {
@@ -45,7 +45,7 @@ fn damaged_archive(is_last: bool) -> (Machines, Vec<u64>) {
         positions
     });
     all.run_for(secs(3));
-    let oldest = names(&all.world.disk(0, LOG)).into_iter().filter(|it| it.starts_with('0')).min().unwrap();
+    let oldest = all.world.disk(0, LOG).names().into_iter().filter(|it| it.starts_with('0')).min().unwrap();
     let first = u64::from_str_radix(oldest.split(['-', '.']).nth(1).unwrap(), 16).unwrap();
     let lost = if is_last { positions.partition_point(|it| *it < first) - 1 } else { 3 };
     all.crash(1);

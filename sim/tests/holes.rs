@@ -10,7 +10,7 @@ use net_sim::LinkConfig;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
-use crate::mended::{LOG, SNAPSHOTS, names, read, write};
+use crate::mended::{LOG, SNAPSHOTS, read, write};
 
 pub fn put(all: &mut Machines, host: u32, text: &'static str) -> u64 {
     let log = all.log(host);
@@ -20,7 +20,7 @@ pub fn put(all: &mut Machines, host: u32, text: &'static str) -> u64 {
 /// Turns over a bit of each place where a file of the machine has these bytes.
 pub fn damage(all: &mut Machines, host: u32, sought: &[u8]) {
     let (disk, mut count) = (all.world.disk(host, LOG), 0);
-    for file in names(&disk).into_iter().filter(|it| it.starts_with('0')) {
+    for file in disk.names().into_iter().filter(|it| it.starts_with('0')) {
         let mut bytes = disk.content(&file).expect("a file");
         while let Some(at) = bytes.windows(sought.len()).position(|it| it == sought) {
             (bytes[at], count) = (bytes[at] ^ 1, count + 1);
@@ -32,7 +32,7 @@ pub fn damage(all: &mut Machines, host: u32, sought: &[u8]) {
 
 fn has_hole(all: &Machines, host: u32) -> bool {
     let disk = all.world.disk(host, LOG);
-    names(&disk)
+    disk.names()
         .iter()
         .filter_map(|file| disk.content(file))
         .any(|bytes| bytes.windows(5).any(|it| it == b"\0hole"))
@@ -126,7 +126,7 @@ fn a_voter_that_lags_learns_of_the_members_that_have_changed_in_a_hole() {
     for host in [0, 1, 3] {
         all.crash(host);
         let disk = all.world.disk(host, LOG);
-        let [file] = Vec::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')))
+        let [file] = Vec::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')))
             .try_into()
             .expect("one");
         let mut bytes = disk.content(&file).expect("a file");
@@ -189,7 +189,7 @@ fn the_only_voter_is_opened_or_recovered_wherever_a_bit_of_its_founding_has_turn
         let mut written = write(&mut all, 0, 10);
         all.crash(0);
         let disk = all.world.disk(0, LOG);
-        let file = names(&disk).into_iter().min().expect("it has records");
+        let file = disk.names().into_iter().min().expect("it has records");
         let mut bytes = disk.content(&file).expect("a file");
         bytes[at] ^= 1;
         disk.put(&file, &bytes);
@@ -234,7 +234,7 @@ fn a_recovery_without_the_mark_keeps_the_records_before_a_gap() {
     assert!(read(&mut all, 2, &had).starts_with(&had));
     (0..3).for_each(|host| all.crash(host));
     let disk = all.world.disk(2, LOG);
-    let before = Vec::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    let before = Vec::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')));
     let mut bytes = disk.content(&before[1]).unwrap();
     bytes[..4096].fill(0);
     disk.put(&before[1], &bytes);
@@ -413,7 +413,7 @@ fn a_copy_that_is_recovered_behind_a_hole_passes_on_no_list_of_the_old_log() {
 }
 
 fn files(all: &Machines, host: u32) -> Vec<String> {
-    let mut files = names(&all.world.disk(host, LOG));
+    let mut files = all.world.disk(host, LOG).names();
     files.retain(|it| it.starts_with('0'));
     files.sort();
     files
@@ -458,7 +458,7 @@ fn a_member_that_lags_does_not_take_a_name_for_a_new_one_if_an_event_is_lost() {
 
 fn snapshot_at(all: &Machines, host: u32) -> u64 {
     let through = |file: String| u64::from_str_radix(file.split('.').nth(2)?, 16).ok();
-    names(&all.world.disk(host, SNAPSHOTS)).into_iter().filter_map(through).max().unwrap_or(0)
+    all.world.disk(host, SNAPSHOTS).names().into_iter().filter_map(through).max().unwrap_or(0)
 }
 
 #[test]
@@ -547,7 +547,7 @@ fn two_voters_that_wait_at_neighbouring_records_get_past_them() {
     write(&mut all, 0, 600);
     all.crash(1);
     let disk = all.world.disk(1, LOG);
-    names(&disk).into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+    disk.names().into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
     ["the first", "the second"].into_iter().for_each(|text| damage(&mut all, 0, text.as_bytes()));
     (1..3).for_each(|host| all.start(host));
     all.open(1..3, |log| log.voters(voters));

@@ -178,7 +178,7 @@ fn a_snapshot_that_is_fetched_again_after_a_failed_sync_is_durable() {
         write(&mut all, 0, 20);
         disk.mend(0);
         all.run_for(secs(3));
-        for file in names(&disk).into_iter().filter(|it| !it.ends_with(".part")) {
+        for file in disk.names().into_iter().filter(|it| !it.ends_with(".part")) {
             let synced = disk.find_synced(|name, bytes| (name == file).then(|| bytes.to_vec()));
             assert!(synced == disk.content(&file), "a loss of power would damage {file}");
         }
@@ -239,7 +239,7 @@ fn a_voter_that_lags_gets_past_a_damaged_record_that_only_the_leader_has_kept() 
         written.extend(write(&mut all, 0, 100));
         all.crash(0);
         let disk = all.world.disk(0, LOG);
-        let file = names(&disk).into_iter().min().expect("it has records");
+        let file = disk.names().into_iter().min().expect("it has records");
         let mut bytes = disk.content(&file).expect("a file");
         let at = bytes.windows(9).position(|it| it == b"only here").expect("it has the record");
         bytes[at] ^= 1;
@@ -269,11 +269,6 @@ fn a_voter_that_lags_gets_past_a_damaged_record_that_only_the_leader_has_kept() 
     }
 }
 
-pub fn names(disk: &Disk) -> Vec<String> {
-    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
-    names
-}
-
 #[test]
 fn a_backup_of_the_only_voter_is_restored_when_the_voters_that_came_later_are_in_reach() {
     let mut all = Machines::new(&[""; 3]);
@@ -281,7 +276,7 @@ fn a_backup_of_the_only_voter_is_restored_when_the_voters_that_came_later_are_in
     write(&mut all, 0, 1);
     let disk = all.world.disk(0, LOG);
     let backup: Vec<_> =
-        names(&disk).into_iter().map(|it| (disk.content(&it).expect("a file"), it)).collect();
+        disk.names().into_iter().map(|it| (disk.content(&it).expect("a file"), it)).collect();
     all.open(1..3, |log| log.voters([id(0)]));
     let log = all.log(0);
     all.on(0, async move { log.members([0, 1, 2].map(id)).await.expect("they vote") });
@@ -311,7 +306,7 @@ fn with_an_empty_file() -> (Machines, Vec<u64>) {
     let positions = write(&mut all, 0, 60);
     all.crash(0);
     let disk = all.world.disk(0, LOG);
-    let mut files = names(&disk);
+    let mut files = disk.names();
     files.retain(|it| it.starts_with('0'));
     files.sort();
     disk.put(&files.pop().expect("it has records"), &[]);
@@ -350,7 +345,7 @@ fn forgets_beside_an_empty_file(harm: impl FnOnce(&Disk, &str)) {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(4 * KEEP));
     let disk = all.world.disk(0, LOG);
-    let files = || BTreeSet::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    let files = || BTreeSet::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')));
     while files().len() < 2 {
         write(&mut all, 0, 1);
     }
@@ -409,7 +404,7 @@ fn a_mark_does_not_hide_that_the_record_before_it_is_damaged() {
     all.run_for(secs(5));
     (0..2).for_each(|host| all.crash(host));
     let disk = all.world.disk(0, LOG);
-    let file = names(&disk).into_iter().find(|it| it.starts_with('0')).expect("it has records");
+    let file = disk.names().into_iter().find(|it| it.starts_with('0')).expect("it has records");
     let mut bytes = disk.content(&file).expect("a file");
     let at = bytes.windows(LAST.len()).position(|it| it == LAST).expect("it has the record");
     bytes[at] ^= 1;
@@ -437,7 +432,7 @@ fn an_only_voter_whose_file_is_gone_founds_an_empty_log_only_in_an_empty_folder(
     disk.put("reached", &disk.content("reached").expect("it has a note"));
     for (gone, is_refused) in [("0", true), ("nothing", true), ("reached", false)] {
         all.crash(0);
-        for file in names(&disk).into_iter().filter(|it| it.starts_with(gone)) {
+        for file in disk.names().into_iter().filter(|it| it.starts_with(gone)) {
             disk.hold().run(StoreOp::Remove { file }).expect("it is there");
         }
         all.start(0);
@@ -456,7 +451,7 @@ fn start_harmed(all: &mut Machines, host: u32, harm: impl Fn(&Disk, String)) {
     // The system has written the note back by now.
     disk.put("reached", &disk.content("reached").expect("it has a note"));
     all.crash(host);
-    names(&disk).into_iter().filter(|it| it.starts_with('0')).for_each(|file| harm(&disk, file));
+    disk.names().into_iter().filter(|it| it.starts_with('0')).for_each(|file| harm(&disk, file));
     all.start(host);
 }
 
@@ -503,7 +498,7 @@ fn a_recovery_fails_rather_than_leave_a_patch_beyond_the_end() {
         disk.worsen(0, &DiskFault::Errors(40_000));
         let recovered = all.on(0, async { log.recover().await });
         disk.mend(0);
-        assert!(recovered.is_err() || !names(&disk).iter().any(|it| it.starts_with("patch")), "seed {seed}");
+        assert!(recovered.is_err() || !disk.names().iter().any(|it| it.starts_with("patch")), "seed {seed}");
     }
 }
 

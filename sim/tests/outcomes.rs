@@ -19,7 +19,7 @@ use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, hide, secs, warnings};
 use crate::holes::elect;
-use crate::mended::{LOG, names};
+use crate::mended::LOG;
 use crate::neighbours::write;
 
 /// Three voters, of which the first one leads.
@@ -173,7 +173,7 @@ fn reasons_count_towards_the_size_of_a_snapshot() {
         for _ in 0..100 {
             log.append(RECORD).unwrap().await.unwrap();
             rt::sleep(200 * MS).await;
-            for name in names(&disk).into_iter().filter(|name| name.contains('-')) {
+            for name in disk.names().into_iter().filter(|name| name.contains('-')) {
                 sizes.insert(name.clone(), disk.content(&name).unwrap().len());
             }
         }
@@ -199,7 +199,7 @@ fn only_holder(fault: &DiskFault, keep: u64) -> (Machines, Later<Result<(), LogE
     all.run_for(secs(5));
     all.crash(2);
     let [kept, lost] = [1, 2].map(|host| all.world.disk(host, "node/net-logs/orders/snapshots"));
-    for file in names(&lost) {
+    for file in lost.names() {
         lost.hold().run(StoreOp::Remove { file }).unwrap();
     }
     kept.worsen(0, fault);
@@ -552,7 +552,7 @@ fn no_name_and_no_fold_opens_for_which_no_records_would_be_kept() {
         write(&mut all, records, MS);
         all.crash(0);
         let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
-        let note = names(&disk).into_iter().find(|it| it.ends_with("forgotten")).unwrap();
+        let note = disk.names().into_iter().find(|it| it.ends_with("forgotten")).unwrap();
         (1..255).for_each(|n| disk.put(&note.replace("events", &format!("old-{n}")), b""));
         all.start(0);
         all.open([0], |log| log.keep(KEEP));

@@ -8,7 +8,7 @@ use crate::common::secs;
 use crate::common::tally::{KEEP, Tally};
 use crate::forgetful::confirms;
 use crate::holes::{elect, put, restart_damaged};
-use crate::mended::{LOG, lose, names, read, write};
+use crate::mended::{LOG, lose, read, write};
 
 /// Machine 0 leads, and has just removed its first file. Machine 2 keeps more, and may have a patch from machine 1 that goes on behind
 /// that file, into the next term. Machine 3 keeps everything, votes, and has been away.
@@ -32,7 +32,7 @@ fn with_a_patch(is_mended: bool) -> Machines {
     assert!(read(&mut all, 2, &written).ends_with(&written[1..]));
     all.world.resume(0);
     elect(&mut all, 0);
-    while names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with("00000001")) {
+    while all.world.disk(0, LOG).names().iter().any(|it| it.starts_with("00000001")) {
         write(&mut all, 0, 4);
     }
     all

@@ -10,7 +10,6 @@ use crate::common::machines::Machines;
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
 use crate::lifetime::{LOG, open};
-use crate::mended::names;
 use crate::neighbours::{restart, write};
 
 /// Counts records, but version 1 refuses short ones. It reads the snapshots of older versions only.
@@ -46,7 +45,7 @@ fn five(keep: u64) -> Machines {
 
 /// Appends 100 records. Whether a voter has removed any of them soon afterwards.
 fn trims(all: &mut Machines) -> bool {
-    let files = |all: &Machines| names(&all.world.disk(0, LOG)).into_iter().filter(|it| it.starts_with('0'));
+    let files = |all: &Machines| all.world.disk(0, LOG).names().into_iter().filter(|it| it.starts_with('0'));
     let newest = files(all).max();
     write(all, 100, 5 * MS);
     all.run_for(secs(20));
@@ -130,7 +129,7 @@ fn a_closed_fold_that_has_lost_the_file_for_others_keeps_its_records() {
     all.on(0, async move { closed.close().await });
     all.run_for(secs(2));
     let folder = all.world.disk(0, format!("{LOG}/snapshots"));
-    let file = names(&folder).into_iter().find(|name| name.contains("program")).unwrap();
+    let file = folder.names().into_iter().find(|name| name.contains("program")).unwrap();
     folder.hold().run(StoreOp::Remove { file }).unwrap();
     restart(&mut all, 0);
     let _large = open::<Large>(&mut all, 0).unwrap();
@@ -151,6 +150,6 @@ fn a_fetch_that_the_own_snapshot_overtakes_leaves_no_file() {
         own.worsen(0, &DiskFault::Slow(2 * round * MS));
         write(&mut all, 130, MS);
         all.run_for(secs(1));
-        assert_eq!(names(&shared).len(), 1, "{:?}", names(&shared));
+        assert_eq!(shared.names().len(), 1, "{:?}", shared.names());
     }
 }

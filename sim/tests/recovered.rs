@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_proto::storage::{StoreOp, Stored};
+use net_proto::storage::StoreOp;
 use net_sdk::ReplicatedLog;
 use net_sdk::daemon::{Cx, Daemon, Event, Standby};
 use net_sdk::fold::Fold;
@@ -29,13 +29,8 @@ impl Fold for All {
     }
 }
 
-fn names(disk: &Disk) -> Vec<String> {
-    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
-    names
-}
-
 fn newest(disk: &Disk) -> String {
-    names(disk).into_iter().filter(|it| it.starts_with('0')).max().expect("a file with records")
+    disk.names().into_iter().filter(|it| it.starts_with('0')).max().expect("a file with records")
 }
 
 /// Opens the fold, appends these records and closes it, which makes a snapshot. The state then.
@@ -76,7 +71,7 @@ fn go_on(mut all: Machines, recovered: ReplicatedLog) {
     let other = all.log(1);
     assert_eq!(all.on(1, add(other, 11..17)), [1, 11, 12, 13, 14, 15, 16]);
     assert_eq!(all.on(0, add(recovered, 17..18)), [1, 11, 12, 13, 14, 15, 16, 17]);
-    let aside = names(&all.world.disk(0, FOLD)).into_iter().filter(|it| it.starts_with("ahead-"));
+    let aside = all.world.disk(0, FOLD).names().into_iter().filter(|it| it.starts_with("ahead-"));
     assert_eq!(aside.count(), 1, "the snapshot with the lost records is kept");
 }
 
@@ -92,7 +87,7 @@ fn a_fold_has_the_records_of_the_recovered_log() {
 fn a_fold_has_the_records_of_the_recovered_log_though_the_files_that_name_it_are_lost() {
     let mut all = cut_short(&[0], u64::MAX);
     let snapshots = all.world.disk(0, "node/net-logs/orders/snapshots");
-    for file in names(&snapshots) {
+    for file in snapshots.names() {
         snapshots.hold().run(StoreOp::Remove { file }).expect("it is there");
     }
     let mesh = all.node(0);
@@ -227,7 +222,7 @@ fn a_recovery_does_not_give_up_records_that_another_fold_needs() {
     all.start(0);
 
     let snapshots = all.world.disk(0, "node/net-logs/orders/snapshots");
-    let ahead = names(&snapshots).into_iter().find(|it| it.contains(".all.")).expect("it has a snapshot");
+    let ahead = snapshots.names().into_iter().find(|it| it.contains(".all.")).expect("it has a snapshot");
     let mesh = all.node(0);
     let refused = all.on(0, async move { mesh.log("orders").keep(KEEP).recover().await.map(drop) });
     assert!(refused.expect_err("`second` needs records").to_string().contains(&ahead));

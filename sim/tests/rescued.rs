@@ -17,7 +17,7 @@ use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
 use crate::holes::{damage, members, put, restart_damaged};
-use crate::mended::{LOG, SNAPSHOTS, names, write};
+use crate::mended::{LOG, SNAPSHOTS, write};
 
 const OWN: &str = "node/net-logs/orders/fold-count";
 
@@ -72,7 +72,7 @@ fn count<const CAN_MISS: bool>(all: &mut Machines, host: u32, state: &Folded<Tal
 
 fn has_snapshot(all: &Machines, host: u32) -> bool {
     let disk = all.world.disk(host, SNAPSHOTS);
-    names(&disk).iter().filter_map(|file| disk.content(file)).any(|bytes| !bytes.is_empty())
+    disk.names().iter().filter_map(|file| disk.content(file)).any(|bytes| !bytes.is_empty())
 }
 
 fn a_new_member_gets_the_whole_state<const CAN_MISS: bool>() {
@@ -508,7 +508,7 @@ fn a_state_that_has_forgotten_that_it_is_short_is_not_passed_on() {
     let whole = fold::<Picky<true>>(&mut all, 0).unwrap();
     assert_eq!(latest(&mut all, 0, &whole).unwrap().0, 1_107);
     let disk = all.world.disk(2, OWN);
-    names(&disk).into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+    disk.names().into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
     all.run_for(secs(2));
     let new = fold::<Picky<true>>(&mut all, 2).unwrap();
     assert_eq!(latest(&mut all, 2, &new).unwrap().0, 1_107);
@@ -592,7 +592,7 @@ impl Fold for Lenient {
 
 fn bytes(all: &Machines, host: u32) -> usize {
     let disk = all.world.disk(host, LOG);
-    names(&disk).iter().filter_map(|it| disk.content(it)).map(|it| it.len()).sum()
+    disk.names().iter().filter_map(|it| disk.content(it)).map(|it| it.len()).sum()
 }
 
 /// How often machine 0 encodes its state in 100 s, and what its log takes then.

@@ -7,7 +7,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use net_proto::storage::{StoreOp, Stored};
+use net_proto::storage::StoreOp;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, ReplicaFailure, Start, Status, WhenFull};
@@ -200,7 +200,7 @@ impl Net {
         self.on(host, async |member| member.log.close().await);
         self.wait(10);
         let disk = self.world.disk(host, FOLDER);
-        names(&disk).iter().for_each(|file| disk.put(file, &disk.content(file).expect("it is listed")));
+        disk.names().iter().for_each(|file| disk.put(file, &disk.content(file).expect("it is listed")));
         self.crash(host);
     }
 
@@ -301,7 +301,7 @@ impl Net {
 
     fn backup(&self, host: u32) -> Vec<(String, Vec<u8>)> {
         let disk = self.world.disk(host, FOLDER);
-        names(&disk)
+        disk.names()
             .into_iter()
             .map(|file| (file.clone(), disk.content(&file).expect("it is listed")))
             .collect()
@@ -309,7 +309,7 @@ impl Net {
 
     fn put_back(&self, host: u32, backup: &[(String, Vec<u8>)]) {
         let disk = self.world.disk(host, FOLDER);
-        names(&disk).into_iter().for_each(|file| remove(&disk, file));
+        disk.names().into_iter().for_each(|file| remove(&disk, file));
         backup.iter().for_each(|(file, bytes)| disk.put(file, bytes));
     }
 }
@@ -330,18 +330,13 @@ async fn read(log: &ReplicatedLog, last: u64) -> (Vec<u64>, Vec<Gone>) {
     }
 }
 
-fn names(disk: &Disk) -> Vec<String> {
-    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
-    names
-}
-
 /// The files with records, the newest last.
 fn records(disk: &Disk) -> Vec<String> {
-    names(disk).into_iter().filter(|file| file.starts_with('0')).collect()
+    disk.names().into_iter().filter(|file| file.starts_with('0')).collect()
 }
 
 fn size(disk: &Disk) -> u64 {
-    names(disk).iter().filter_map(|file| disk.content(file)).map(|bytes| bytes.len() as u64).sum()
+    disk.names().iter().filter_map(|file| disk.content(file)).map(|bytes| bytes.len() as u64).sum()
 }
 
 fn remove(disk: &Disk, file: String) {
@@ -359,7 +354,8 @@ fn a_new_member_goes_on_from_a_snapshot_of_several_holders_and_resumes_it_after_
     let of_followers = |world: &World| [1, 2].map(|host| world.stats_between(host, 3).bytes as usize);
     let chunks = |world: &World| {
         let disk = world.disk(3, SNAPSHOTS);
-        let part = names(&disk)
+        let part = disk
+            .names()
             .into_iter()
             .find(|file| file.ends_with(".part"))
             .and_then(|file| disk.content(&file));
@@ -417,7 +413,7 @@ fn a_new_member_that_restarts_before_it_has_noted_a_fold_keeps_the_records() {
     net.join(3, TRIMS);
     net.write(3, 100..160, 4);
     net.stop(3);
-    assert_eq!(names(&net.world.disk(3, SNAPSHOTS)), [""; 0]);
+    assert_eq!(net.world.disk(3, SNAPSHOTS).names(), [""; 0]);
     net.join(3, TRIMS);
     assert!(!net.has_trimmed(3), "it took the log for one without folds, as nobody had spoken yet");
 }
@@ -537,7 +533,7 @@ fn a_database_holds_records_on_all_members_until_it_is_forgotten() {
     // A damaged snapshot is fetched again.
     net.stop(1);
     let disk = net.world.disk(1, SNAPSHOTS);
-    names(&disk).iter().for_each(|file| disk.put(file, b"something else"));
+    disk.names().iter().for_each(|file| disk.put(file, b"something else"));
     net.join(1, TRIMS);
     net.wait(1_000);
     let found = net.on(1, async |member| {

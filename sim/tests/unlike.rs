@@ -13,7 +13,6 @@ use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, is_given_up, secs, warnings};
 use crate::holes::elect;
 use crate::lifetime::{LOG, open};
-use crate::mended::names;
 
 /// With 90 of them the first ones are in nobody's memory.
 fn write(all: &mut Machines, count: u32) {
@@ -177,12 +176,12 @@ fn the_snapshots_of_a_copy_that_has_lost_its_records_stay_until_it_begins_anew()
     let (disk, snapshots) = (all.world.disk(0, LOG), all.world.disk(0, format!("{LOG}/snapshots")));
     for (left, opens) in [("reached", false), ("", true)] {
         all.crash(0);
-        let lost = names(&disk).into_iter().filter(|file| file != left);
+        let lost = disk.names().into_iter().filter(|file| file != left);
         lost.for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
         all.start(0);
         let log = all.on(0, all.node(0).log("orders").replicas(1).open());
         all.run_for(secs(1));
-        assert_eq!((log.is_ok(), names(&snapshots).is_empty()), (opens, opens));
+        assert_eq!((log.is_ok(), snapshots.names().is_empty()), (opens, opens));
     }
 }
 
