@@ -224,16 +224,22 @@ fn a_group_goes_on_when_a_replica_is_lost_on_its_way_from_the_node_that_keeps_th
     assert_eq!((group.health(), own.daemons().len(), heir.daemons().len()), (Health::Healthy, 0, 1));
 }
 
-/// Three hosts have a daemon with a standby. Machine 1 runs it, and the disk of machine 2 takes no more records. The host and the handle of machine 0.
-fn beside_a_bad_disk(all: &mut Machines, hangs: bool) -> (Host, Standby, impl Sized + use<>) {
-    let [host, second, third] = [0, 1, 2].map(|at| hosts::<Count>(all, at));
-    let [member, other] = [0, 1].map(|at| {
+/// Three hosts have a daemon with a standby, and machine 1 runs it. The handles are those of the first two.
+fn three_voters(all: &mut Machines) -> ([Host; 3], [Standby; 2]) {
+    let hosts = [0, 1, 2].map(|at| hosts::<Count>(all, at));
+    let members = [0, 1].map(|at| {
         let member = all.on(at, all.node(at).host::<Count>("count").serves().standby(3).spawn()).unwrap();
         all.run_for(secs(5));
         member
     });
-    let moved = member.clone();
+    let moved = members[0].clone();
     all.on(0, async move { moved.move_to(id(1)).await.unwrap() });
+    (hosts, members)
+}
+
+/// The same, and the disk of machine 2 takes no more records. The host and the handle of machine 0.
+fn beside_a_bad_disk(all: &mut Machines, hangs: bool) -> (Host, Standby, impl Sized + use<>) {
+    let ([host, second, third], [member, other]) = three_voters(all);
     let disk = all.world.disk(2, "node/net-logs/count");
     if hangs {
         disk.stall()
@@ -257,6 +263,18 @@ fn a_host_does_not_take_a_vote_away_that_is_needed_beside_a_disk_which_is_full_o
             }
             assert!(host.leave().await.is_err(), "{hangs}, {is_stopped}");
         });
+    }
+}
+
+#[test]
+fn a_host_finds_a_disk_that_hangs_before_it_leaves_a_daemon_which_rests() {
+    for (leaver, hung) in [(0, 2), (0, 1), (1, 2), (1, 0)] {
+        let mut all = Machines::new(&[""; 3]);
+        let (hosts, _members) = three_voters(&mut all);
+        all.run_for(secs(10));
+        all.world.disk(hung, "node/net-logs/count").stall();
+        let left = all.begin(leaver, async move { (hosts[leaver as usize].leave().await, hosts) });
+        assert!(all.end(&left).0.is_err(), "{leaver} leaves, though the disk of {hung} hangs");
     }
 }
 

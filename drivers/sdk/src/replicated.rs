@@ -617,6 +617,15 @@ impl ReplicatedLog {
         self.group.status()
     }
 
+    /// The same as a member knows it, which may be this one. `None`: it cannot be asked.
+    pub(crate) async fn status_at(&self, member: EntityId) -> Option<Status> {
+        if member == self.mesh.id() {
+            return Some(self.status());
+        }
+        let log = self.mesh.connect(member).await.ok()?.log(&self.group.name());
+        log.status().await.ok()
+    }
+
     /// The records that this copy has given up without having seen them committed, as when it led on the losing side of a partition and their
     /// writer is gone; the oldest first, and all with the position 0. They are the newest 4 MiB of those that [`Status::aside`] counts, in at most
     /// 1,024 batches, and are **only in memory**. One may still be in the log: behind records that this copy has missed, or as its writer comes back.

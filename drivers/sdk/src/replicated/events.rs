@@ -799,11 +799,7 @@ impl Keeper {
         let (mesh, mut last) = (&self.log.mesh, self.shelf.at_leader.lock().await);
         // An answer comes after its question, so one that counted for as long as that would serve the next look, too.
         if last.as_ref().is_none_or(|(came, _)| rt::now().since(*came) >= LOOK / 2) {
-            let asked = async {
-                let log = mesh.connect(leader).await.ok()?.log(&self.log.group.name());
-                log.status().await.ok()
-            };
-            let answer = rt::first(asked, pause(mesh, PATIENCE)).await.ok().flatten();
+            let answer = rt::first(self.log.status_at(leader), pause(mesh, PATIENCE)).await.ok().flatten();
             *last = Some((rt::now(), answer));
         }
         last.as_ref()?.1.clone()

@@ -261,7 +261,11 @@ async fn may_go(member: &Member, has_word: bool) -> Result<()> {
         let others = now.voters().filter(|voter| *voter != me && !now.hanging.contains(voter));
         now.hanging.is_empty() || !has_say(now, me) || 2 * others.count() > now.voters().count()
     };
-    _ = rt::timeout(HICCUP, member.log.until(can_spare)).await;
+    let settled = async {
+        until_disks_are_tried(member).await;
+        member.log.until(can_spare).await
+    };
+    _ = rt::timeout(HICCUP, settled).await;
     let ledger = member.book.read().await?;
     let before = ledger.leaving_before(&me).filter(|_| has_word);
     // To have the lead is not enough: a member that stands aside only passes it on.
@@ -286,6 +290,28 @@ async fn may_go(member: &Member, has_word: bool) -> Result<()> {
     Err(DaemonError::Unplaced(
         out.into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?))).collect(),
     ))
+}
+
+/// A disk shows that it hangs only under a write, and the daemon may have rested until this node has said that it leaves. So this waits until
+/// a majority without it has written that, or each of the others has, or is known not to.
+async fn until_disks_are_tried(member: &Member) {
+    let (me, due) = (member.mesh.id(), member.log.status().committed);
+    loop {
+        let status = member.log.status();
+        let Some(leader) = status.leader.filter(|_| has_say(&status, me)) else { return };
+        let known = member.log.status_at(leader).await.unwrap_or_default();
+        let has_written = |node: EntityId| {
+            let lag = known.members.iter().find(|it| it.node == node).and_then(|it| it.lag);
+            lag.is_some_and(|lag| known.committed.saturating_sub(lag) >= due)
+        };
+        let others = status.members.iter().filter(|it| it.votes && it.node != me);
+        let able = others.filter(|it| takes_part(&status, it) && !status.hanging.contains(&it.node));
+        let (done, awaited): (Vec<&MemberStatus>, _) = able.partition(|it| has_written(it.node));
+        if awaited.is_empty() || 2 * done.len() > status.voters().count() {
+            return;
+        }
+        rt::sleep(LOOKS).await;
+    }
 }
 
 /// Says that this node leaves, hands over the lead whenever it has that, and gives its vote to a spare, which is recruited if there is none.
