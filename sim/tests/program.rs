@@ -60,6 +60,14 @@ fn a_campaign_takes_only_the_scenarios_that_are_named() {
 }
 
 #[test]
+fn a_campaign_whose_time_is_over_says_what_it_has_reached() {
+    let args = ["campaign", "pair", "--runs", "100000", "--jobs", "1", "--within", "1"];
+    let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
+    let text = String::from_utf8_lossy(&out.stdout).into_owned();
+    assert!(text.contains("the time is over after ") && text.contains(" of 85000 seeds\n"), "{text}");
+}
+
+#[test]
 fn a_search_that_would_try_nothing_does_not_pass() {
     for args in [["campaign", "--runs", "0"], ["campaign", "--jobs", "0"], ["swarm", "--runs", "0"]] {
         let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");

@@ -9,7 +9,7 @@ use net_sim::plan::Kind;
 use net_sim::{Plan, World, scenario};
 
 use super::live;
-use super::search::{Found, search};
+use super::search::{Found, Limits, search};
 use super::workload::{self, Ciphers};
 
 /// Scenarios of a campaign: name, nodes, seeds for each thousand asked for.
@@ -106,9 +106,9 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     if let Some(name) = only.iter().find(|name| !known.contains(name)) {
         return Err(format!("a campaign has no scenario {name}, only {}", known.join(", ")));
     }
-    let names = ["--runs", "--from", "--seconds", "--faults", "--failures", "--jobs"];
+    let names = ["--runs", "--from", "--seconds", "--faults", "--failures", "--jobs", "--within"];
     let given = numbers(&args[only.len()..], &names)?;
-    if let Some(at) = [0, 5].into_iter().find(|at| given[*at] == Some(0)) {
+    if let Some(at) = [0, 5, 6].into_iter().find(|at| given[*at] == Some(0)) {
         return Err(format!("with {} 0 nothing would be tried", names[at]));
     }
     let (runs, from) = (given[0].unwrap_or(1_000), given[1].unwrap_or(0));
@@ -119,8 +119,9 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
         let (name, nodes, seed) = seeds[at];
         Plan::random(seed, &scenario::swarm(name, nodes, time).at_most(faults))
     };
-    let Some(found) = search(count, plan, given[5], given[4])? else { return Ok(ExitCode::FAILURE) };
-    let Found { marks, failed, simulated, took } = found;
+    let limits = Limits { jobs: given[5], failures: given[4], time: given[6].map(Duration::from_secs) };
+    let Some(found) = search(count, plan, limits)? else { return Ok(ExitCode::FAILURE) };
+    let Found { marks, tried, failed, simulated, took } = found;
     let mut missing = Vec::new();
     if runs >= ENOUGH {
         let names = if only.is_empty() { &known[..] } else { &only[..] };
@@ -136,11 +137,13 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     }
     missing.iter().for_each(|what| println!("never reached: {what}"));
     println!(
-        "{count} seeds from {from}, {failed} failed; {:.1} node-hours of plans in {:.0} s",
+        "{tried} seeds from {from}, {failed} failed; {:.1} node-hours of plans in {:.0} s",
         simulated.as_secs_f64() / 3_600.0,
         took.as_secs_f64()
     );
-    Ok(if failed == 0 && missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    // Only all seeds together have to reach everything.
+    let has_reached = missing.is_empty() || tried < count;
+    Ok(if failed == 0 && tried > 0 && has_reached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// `world traces`: the trace hash of seed after seed, a line each. Two builds must print the same.

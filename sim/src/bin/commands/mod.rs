@@ -16,10 +16,11 @@ use net_sim::artefact::{Record, timeline};
 use net_sim::plan::Kind;
 use net_sim::shrink::shrink;
 use net_sim::{Failure, Plan, check, scenario};
-use search::{Found, PROGRESS, search};
+use search::{Found, Limits, PROGRESS, search};
 
 pub const USAGE: &str = "       world bench [CASE..] [--seconds N] [--runs N] [--seed N] [--ciphers null|portable|ring] [--json]
        world campaign [SCENARIO..] [--runs N] [--from SEED] [--seconds N] [--faults N] [--failures N] [--jobs N]
+                      [--within SECONDS]     (by the wall clock)
        world traces [--seeds N] [--from SEED]
        world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N] [--jobs N]
        world replay FILE [TIMELINE]     (writes what happened to TIMELINE, as text)
@@ -113,7 +114,8 @@ fn swarm(args: &[String]) -> Result<ExitCode, String> {
     }
     let template = scenario::swarm(&o.scenario, o.nodes, Duration::from_secs(o.seconds)).at_most(o.faults);
     let plan = move |at: usize| Plan::random(o.from + at as u64, &template);
-    let Some(Found { marks, failed, .. }) = search(o.runs as usize, plan, o.jobs, None)? else {
+    let limits = Limits { jobs: o.jobs, ..Limits::default() };
+    let Some(Found { marks, failed, .. }) = search(o.runs as usize, plan, limits)? else {
         return Ok(ExitCode::FAILURE);
     };
     let met =

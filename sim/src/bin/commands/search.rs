@@ -21,10 +21,21 @@ const STACK: usize = 8 << 20;
 #[derive(Default)]
 pub struct Found {
     pub marks: Marks,
+    pub tried: usize,
     pub failed: u64,
     /// The time of all nodes in all plans, and that of the search by the wall clock.
     pub simulated: Duration,
     pub took: Duration,
+}
+
+/// How a search goes about it. By default it uses all processors, and tries all plans.
+#[derive(Clone, Copy, Default)]
+pub struct Limits {
+    pub jobs: Option<u64>,
+    /// It stops when so many have failed,
+    pub failures: Option<u64>,
+    /// or after so long by the wall clock.
+    pub time: Option<Duration>,
 }
 
 /// What became of the plan with this index.
@@ -63,13 +74,12 @@ fn report(plan: &Plan, failure: &Failure) -> Result<(), String> {
     std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))
 }
 
-/// Lives the plans with the indexes below `count` on so many threads, or on all processors. It prints its progress, each failure, and in the
-/// end the marks. `None`: it has stopped early, as the `most` have failed.
+/// Lives the plans with the indexes below `count` within these limits. It prints its progress, each failure, and in the
+/// end the marks. `None`: it has stopped early, as too many have failed.
 pub fn search(
     count: usize,
     plan: impl Fn(usize) -> Plan + Send + Sync + 'static,
-    jobs: Option<u64>,
-    most: Option<u64>,
+    Limits { jobs, failures, time }: Limits,
 ) -> Result<Option<Found>, String> {
     let jobs = jobs.map_or_else(|| thread::available_parallelism().map_or(1, usize::from), |n| n as usize);
     // Panics are failures of their seeds, and said with them.
@@ -80,8 +90,9 @@ pub fn search(
     let news = live_all(count, plan, jobs)?;
     let (mut found, mut under_way) = (Found::default(), BTreeMap::new());
     let (mut tried, mut told) = (0, Duration::ZERO);
-    while tried < count {
-        match news.recv_timeout((told + PROGRESS).saturating_sub(begin.elapsed())) {
+    let end = time.unwrap_or(Duration::MAX);
+    while tried < count && begin.elapsed() < end {
+        match news.recv_timeout((told + PROGRESS).min(end).saturating_sub(begin.elapsed())) {
             Ok(News::Began(at, plan)) => _ = under_way.insert(at, (plan, begin.elapsed())),
             Ok(News::Ended(at, outcome, marks)) => {
                 let (plan, _) = under_way.remove(&at).expect("its thread has said that it begins");
@@ -91,7 +102,7 @@ pub fn search(
                 if let Err(failure) = outcome {
                     found.failed += 1;
                     report(&plan, &failure)?;
-                    if most.is_some_and(|most| found.failed >= most) {
+                    if failures.is_some_and(|most| found.failed >= most) {
                         println!("stopped after {tried} seeds and {} s", begin.elapsed().as_secs());
                         return Ok(None);
                     }
@@ -114,5 +125,8 @@ pub fn search(
         }
     }
     println!("{}", found.marks.table());
-    Ok(Some(Found { took: begin.elapsed(), ..found }))
+    if tried < count {
+        println!("the time is over after {tried} of {count} seeds");
+    }
+    Ok(Some(Found { tried, took: begin.elapsed(), ..found }))
 }
