@@ -6,6 +6,9 @@ use super::aim::Waiting;
 use super::{LinkFault, What};
 use crate::net::Shared;
 
+/// The mark that says how many of the faults which have waited for a moment got it.
+const MET: &str = "the moment of a fault comes";
+
 /// The faults of a run; `L` names a link.
 pub(crate) struct Faults<L> {
     /// Those that last, by number, with their ends.
@@ -88,7 +91,9 @@ impl<L: Copy + Ord> Faults<L> {
 
     /// Faults whose moment has come.
     pub fn take_due(&mut self) -> Vec<Waiting> {
-        self.waiting.extract_if(.., |waiting| waiting.begins_in().is_some()).collect()
+        let due = Vec::from_iter(self.waiting.extract_if(.., |waiting| waiting.begins_in().is_some()));
+        due.iter().for_each(|_| crate::sometimes!(MET));
+        due
     }
 
     /// A fault is over: what it was, if it lasted.
@@ -113,7 +118,7 @@ impl<L: Copy + Ord> Faults<L> {
     /// Among these nodes no fault lasts; returns those that are theirs.
     pub fn heal(&mut self, core: &[u32]) -> Vec<usize> {
         self.over = true;
-        self.waiting.clear();
+        self.waiting.drain(..).for_each(|_| crate::sometimes!(MET, false));
         self.core = core.iter().copied().collect();
         let of_core = |what: &What| what.node().is_some_and(|node| self.core.contains(&node));
         self.active.iter().filter(|(_, (what, _))| of_core(what)).map(|(number, _)| *number).collect()

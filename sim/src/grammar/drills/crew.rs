@@ -107,7 +107,7 @@ impl Crew {
     /// The cases of a drill take turns.
     pub fn case<T: Copy + Debug, const N: usize>(&mut self, of: [T; N]) -> T {
         let case = of[(self.round % N as u64) as usize];
-        self.notes(format!("the case is {case:?}"));
+        self.notes(format!("the case is {case:?}").replace(&ALL.to_string(), "ALL"));
         case
     }
 
@@ -209,13 +209,17 @@ impl Crew {
     }
 
     /// None of these calls ends in this time.
-    pub fn wait<T>(&mut self, rule: &str, time: Duration, calls: &[Receiver<T>]) -> Outcome {
+    pub fn wait<T: Debug>(&mut self, rule: &str, time: Duration, calls: &[Receiver<T>]) -> Outcome {
         let end = self.world.now() + time;
         while self.world.now() < end {
             self.world.run_for(ms(100).min(end - self.world.now()))?;
-            let has_ended = |call: &Receiver<T>| !matches!(call.try_recv(), Err(TryRecvError::Empty));
-            if let Some(index) = calls.iter().position(has_ended) {
-                return Err(self.failure(format!("{rule}: call {} of {} has ended", index + 1, calls.len())));
+            for (number, call) in (1..).zip(calls) {
+                let how = match call.try_recv() {
+                    Err(TryRecvError::Empty) => continue,
+                    Err(TryRecvError::Disconnected) => "with its task".into(),
+                    Ok(answer) => format!("with {answer:?}"),
+                };
+                return Err(self.failure(format!("{rule}: call {number} of {} has ended {how}", calls.len())));
             }
         }
         Ok(())

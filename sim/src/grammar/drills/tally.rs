@@ -1,5 +1,6 @@
 //! A state that lists the records which it has applied, in programs that make different things of them.
 
+use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::pin::Pin;
@@ -98,7 +99,7 @@ type Call<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(super) type Account = (Vec<u64>, Vec<(u64, bool)>);
 
 /// An open state of any program.
-pub(super) trait State: Send {
+pub(super) trait State: Send + Debug {
     fn account(&self, through: u64) -> Call<Result<Account, FoldError>>;
     fn end(self: Box<Self>) -> Call<()>;
 }

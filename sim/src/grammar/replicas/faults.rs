@@ -56,7 +56,7 @@ fn shape(plan: &mut Plan) {
     // A hunt needs a majority that is well, and so does trimming what an impatient member has missed.
     for _ in 0..rng.below(if work.hunts || work.is_impatient { 1 } else { 4 }) {
         let at = ms(rng.below((nanos(plan.time) / 1_000_000).max(1)));
-        plan.faults.extend(story(rng, nodes, at));
+        plan.faults.extend(fit(story(rng, nodes, at), plan.time));
     }
     let at = plan.time * rng.range(2, 5) as u32 / 10;
     plan.faults.extend(upkeep(rng, &work, at));
@@ -77,6 +77,16 @@ fn shape(plan: &mut Plan) {
             plan.faults.push(Fault::new(Duration::ZERO, lasting, What::Disk(node, DiskFault::Powered)));
         }
     }
+}
+
+/// Moves a story ahead whose last faults would come only when the plan is over.
+fn fit(mut story: Vec<Fault>, time: Duration) -> Vec<Fault> {
+    let times = || story.iter().map(|fault| fault.at);
+    if let Some((first, last)) = times().min().zip(times().max()).filter(|(_, last)| *last >= time) {
+        let ahead = (last - time + ms(500)).min(first);
+        story.iter_mut().for_each(|fault| fault.at -= ahead);
+    }
+    story
 }
 
 /// Faults after which a copy needs others for more than the newest records, or may believe so.

@@ -48,7 +48,7 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     let limit = RETRY + slowest + back_off(work, slowest) + election(work);
     let founding = if truth.all(|it| it.reached.is_some()) { Duration::ZERO } else { FOUNDING };
     world.heal();
-    truth.enter(Phase::Calm);
+    truth.heals();
     let end = world.now() + limit + founding;
     world
         .eventually(limit + founding, "healed: that all have the log open", |_| truth.all(|it| it.is_calm))?;

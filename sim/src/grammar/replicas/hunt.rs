@@ -97,7 +97,7 @@ impl Aim {
     /// Calls `hit` with that leader, unless all is healed before.
     pub fn wait(mut self, world: &mut World, truth: Truth, hit: impl FnOnce(&mut World, u32) + 'static) {
         if !truth.is(Phase::Errands) {
-            return;
+            return sometimes!(self.mark, false);
         }
         if self.mark == LENDS {
             if let Some(lender) = truth.lender() {

@@ -89,6 +89,8 @@ pub(super) struct Member {
     pub prelude: Option<(&'static str, Status)>,
     // All that follows is of the present opening.
     pub status: Status,
+    /// It began when all was healed.
+    pub is_late: bool,
     /// The last position that it has read, and the one that its state goes through.
     pub read: u64,
     pub folded: u64,
@@ -185,6 +187,7 @@ pub(super) struct Named {
 struct Book {
     ids: Vec<EntityId>,
     phase: Phase,
+    is_healed: bool,
     members: Vec<Member>,
     /// Those of each node; and the same again, unless records are removed there.
     copies: Vec<[Disk; 2]>,
@@ -207,6 +210,8 @@ struct Book {
     repeated: VecDeque<Named>,
     /// Each with the time of its call and its own.
     answers: Vec<(Answer, Duration, Duration)>,
+    /// Those of `latest` and `barrier` once more: who has asked in which opening, when, and the position.
+    latest: Vec<((u32, u32), Duration, u64)>,
     /// The furthest position in them.
     told: u64,
     /// By position: the record that was read there, and the [`sum`] up to it.
@@ -234,6 +239,22 @@ impl Book {
 
     fn lenders(&self) -> Vec<(u64, u32)> {
         stacked::lenders(&self.ids, self.records.iter().map(|(at, (record, _))| (*at, *record)))
+    }
+
+    /// Whether each caller of `latest` was told a position behind all that its node had appended, confirmed or not.
+    fn has_own_records(&self) -> Result<(), Broken> {
+        // Records in doubt may come later.
+        for (writer, call, latest) in self.latest.iter().filter(|_| !self.has_gaps) {
+            let mut later = self.records.range(latest + 1..).filter_map(|(at, (record, _))| {
+                self.calls.get(*record as usize).filter(|it| it.0 == *writer).map(|it| (at, record, it.1))
+            });
+            if let Some((at, record, _)) = later.next().filter(|(.., appended)| appended < call) {
+                let what =
+                    format!("latest: it is {latest}, and record {record} that it had appended is at {at}");
+                return Err(Broken::at(writer.0, what));
+            }
+        }
+        Ok(())
     }
 
     /// The history, with offsets in place of positions.
@@ -312,6 +333,24 @@ impl Truth {
     /// A writer that falls behind what others have removed gives up the records that are in doubt, and goes on with the next ones.
     pub fn allow_gaps(&self) {
         self.book().has_gaps = true;
+    }
+
+    /// All faults have ended.
+    pub fn heals(&self) {
+        let mut book = self.book();
+        (book.phase, book.is_healed) = (Phase::Calm, true);
+    }
+
+    /// A node begins to open the log.
+    pub fn opens(&self, node: u32) {
+        let Book { members, is_healed, .. } = &mut *self.book();
+        members[node as usize].is_late = *is_healed;
+    }
+
+    /// Whether its disk excuses an error of a node: not in an opening that began after healing, nor once all have written again.
+    pub fn excuses(&self, node: u32) -> bool {
+        let Book { members, phase, .. } = &*self.book();
+        members[node as usize].may_fail && !members[node as usize].is_late && *phase < Phase::Orders
     }
 
     pub fn is(&self, phase: Phase) -> bool {
@@ -577,6 +616,12 @@ impl Truth {
         }
     }
 
+    /// The same for a member that has asked for the latest in this opening.
+    pub fn is_latest(&self, opening: (u32, u32), call: Duration, latest: u64) -> Verdict {
+        self.book().latest.push((opening, call, latest));
+        self.ends_at(call, latest)
+    }
+
     /// From now on it looks into these: for records only if none are trimmed.
     pub fn watches(&self, work: &Work, folders: Vec<[Disk; 2]>) {
         let mut book = self.book();
@@ -817,10 +862,12 @@ impl fmt::Display for Truth {
             let voters: Vec<_> = status.voters().map(node).collect();
             let heard: Vec<_> =
                 status.members.iter().filter(|it| it.is_heard).map(|it| node(it.node)).collect();
+            let Life { heard: events, polled, .. } = life;
             writeln!(
                 f,
                 "node {number}{log}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
-                 hears {heard:?}, read {read}, folded {folded}, {life:?}, done {is_done}, last error {error:?}"
+                 hears {heard:?}, read {read}, folded {folded}, events {events}, of the bus {polled:?}, done {is_done}, \
+                 last error {error:?}"
             )?;
         }
         if let Some(lender) = book.lenders().last() {
@@ -847,6 +894,7 @@ impl Checker for Truth {
     fn at_end(&mut self, _at: Duration) -> Result<(), Broken> {
         let book = self.book();
         book.stacked.jobs.check(&book.lenders()).map_err(Broken::somewhere)?;
+        book.has_own_records()?;
         let checked = book.history().and_then(|history| history.check());
         checked.map_err(|what| Broken::somewhere(format!("linearizable: {what}")))
     }

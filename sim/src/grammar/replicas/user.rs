@@ -121,21 +121,23 @@ impl User {
 
     /// Only a disk that fails may make anything else fail.
     fn fails(&self, error: impl Display) {
-        let may_fail = self.truth.of(self.node, |it| {
-            it.error = Some(error.to_string());
-            it.may_fail
-        });
-        self.judge(may_fail.then_some(()).ok_or_else(|| format!("error: {error}")));
+        self.truth.of(self.node, |it| it.error = Some(error.to_string()));
+        self.judge(self.truth.excuses(self.node).then_some(()).ok_or_else(|| format!("error: {error}")));
     }
 
     /// Draws for one part of the present opening.
     fn rng(&self, part: u64) -> Rng {
-        let opening = self.truth.of(self.node, |it| it.openings);
+        let (_, opening) = self.opening();
         Rng::new(
             self.work.seed,
             Domain::Application,
             u64::from(self.node) << 40 | u64::from(opening) << 8 | part,
         )
+    }
+
+    /// Its node, and how often that has opened the log.
+    fn opening(&self) -> (u32, u32) {
+        (self.node, self.truth.of(self.node, |it| it.openings))
     }
 
     fn is_bare(&self) -> bool {
@@ -202,6 +204,7 @@ impl User {
             self.truth.archive(&self.work, self.node, |it| it.opens(self.disk));
             self.truth.of(self.node, |it| it.unread.clear());
             self.truth.looks_ahead(self.node);
+            self.truth.opens(self.node);
             let is_backup =
                 self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
             let opened = match is_backup {
@@ -789,16 +792,17 @@ impl User {
 
     /// A second caller on this node, who often comes while the question of the first one is under way.
     async fn asks_meanwhile(self, log: ReplicatedLog, pause: Duration) {
+        let opening = self.opening();
         rt::sleep(pause).await;
         let call = self.truth.now();
         if let Ok(latest) = log.latest().await {
-            self.judge(self.truth.ends_at(call, latest));
+            self.judge(self.truth.is_latest(opening, call, latest));
         }
     }
 
     /// Asks for the latest record, and looks at the state that has it.
     async fn asks(self, log: ReplicatedLog, fold: Option<Folded<Sum>>) -> Ended {
-        let mut rng = self.rng(2);
+        let (mut rng, opening) = (self.rng(2), self.opening());
         loop {
             let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
             rt::sleep(ms(rng.below(pause))).await;
@@ -821,7 +825,7 @@ impl User {
                 sometimes!(ASIDE, !aside.is_empty());
                 self.judge(self.truth.keeps_aside(read, &aside));
             }
-            self.judge(self.truth.ends_at(call, latest));
+            self.judge(self.truth.is_latest(opening, call, latest));
             if log.last() < latest {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));
             }

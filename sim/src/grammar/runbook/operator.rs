@@ -316,7 +316,7 @@ impl Operator {
         };
         let archives = || self.members.iter().filter(keeps_all).map(|node| voters.contains(node));
         // One that has trimmed before may lack records that a member without a vote has. The call says so, and the voters are changed.
-        let may_lack = archives().any(|votes| votes) && archives().any(|votes| !votes);
+        let may_lack = self.uses.trims && archives().any(|votes| votes) && archives().any(|votes| !votes);
         let status = self.insists(&format!("for the voters {voters:?}"), move |log| {
             let call = log.members(ids.clone());
             async move {
