@@ -437,6 +437,25 @@ fn a_learner_that_names_a_seventeenth_member_keeps_its_place() {
 }
 
 #[test]
+fn a_leader_that_is_to_lose_its_vote_gives_its_place_to_no_seventeenth_member() {
+    let mut all = Machines::new(&[""; 17]);
+    all.open(0..3, |log| log.voters((0..3).map(id)));
+    all.open(3..15, |log| log.learner());
+    (0..15).for_each(|host| drop(all.log(host)));
+    let log = all.log(0);
+    let changed = all.begin(0, async move {
+        log.elect(id(0)).await?;
+        log.members([1, 2, 16].map(id)).await
+    });
+    for host in [15, 16] {
+        all.run_for(secs(5));
+        all.open([host], |log| log);
+    }
+    all.end(&changed).unwrap();
+    all.append(0);
+}
+
+#[test]
 fn a_remote_reader_gets_past_more_hidden_records_than_one_call_can_read() {
     let mut all = Machines::new(&[""; 2]);
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));

@@ -783,7 +783,7 @@ impl Replicated {
         let is_new = |node: &&EntityId| !replica.members().aim.iter().any(|(other, _)| other == *node);
         if let Some(new) = replica.peers.keys().find(is_new).copied() {
             let mut aim = replica.members().aim.clone();
-            let is_away = |(node, votes): &(EntityId, bool)| !votes && !replica.peers.contains_key(node);
+            let is_away = |(node, votes): &(EntityId, bool)| !votes && !replica.is_connected(node);
             if let Some(away) = aim.iter().position(is_away).filter(|_| aim.len() >= MAX_MEMBERS) {
                 aim.remove(away);
             }

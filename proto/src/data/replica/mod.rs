@@ -329,6 +329,11 @@ impl Replica {
         !self.is_unfit && lists.any(|(_, members)| members.may_lead(self.kept.replica))
     }
 
+    /// Whether a node is this one, or can be talked to.
+    fn is_connected(&self, node: &EntityId) -> bool {
+        *node == self.me || self.peers.contains_key(node)
+    }
+
     fn hears(&self, node: &EntityId) -> bool {
         self.peers.get(node) == Some(&true)
     }

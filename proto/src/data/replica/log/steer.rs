@@ -210,9 +210,11 @@ impl Replicated {
     fn name_voters(&mut self, now: Instant, from: EntityId, voters: &[EntityId]) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
-        let is_there = |node: &EntityId| *node == self.me || replica.peers.contains_key(node);
         let rest = replica.members().aim.iter().map(|(node, _)| *node);
-        aim.extend(rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)));
+        aim.extend(
+            rest.filter(|node| !voters.contains(node) && replica.is_connected(node))
+                .map(|node| (node, false)),
+        );
         // Who has asked keeps its place: else it would never see that this is done.
         while aim.len() > MAX_MEMBERS
             && let Some(last) = aim.iter().rposition(|(node, _)| *node != from)
