@@ -556,3 +556,20 @@ fn nearby_gives_a_copy_that_is_being_opened_only_with_all_that_it_had_shown() {
     let nearby = all.node(2).log("orders").nearby();
     assert_eq!(all.on(2, async { nearby.await.expect("it opens").last() }), last);
 }
+
+#[test]
+fn an_open_that_was_given_up_can_be_repeated_though_a_reader_waits_for_that_copy() {
+    let mut all = Machines::new(&[""; 3]);
+    let log = all.node(0).log("orders");
+    let first = log.clone().open();
+    let given_up = all.begin(0, async { rt::timeout(Duration::from_secs(2), first).await });
+    all.run_for(Duration::from_secs(1));
+    let reader = all.begin(0, log.clone().nearby());
+    assert!(all.on(0, log.clone().open()).is_err(), "the first one still waits");
+    assert!(all.end(&given_up).is_err());
+    assert!(all.on(0, log.clone().keep(1 << 20).open()).is_err(), "the copy has other settings");
+    let again = all.begin(0, log.clone().open());
+    all.open(1..3, |log| log);
+    let _both = [again, reader].map(|call| all.end(&call).expect("it opens"));
+    assert!(all.on(0, log.open()).is_err(), "it is open");
+}

@@ -27,6 +27,7 @@
 
 pub(crate) mod losses;
 pub(crate) mod programs;
+pub(crate) mod settings;
 pub(crate) mod shelf;
 
 use std::any::{Any, TypeId};

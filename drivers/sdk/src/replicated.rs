@@ -30,6 +30,7 @@ use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
+use crate::log::settings::Settings;
 use crate::log::shelf::Ask;
 use crate::log::{AppendName, Log, Record, WeakLog, are_no_events};
 use crate::mesh::News;
@@ -64,9 +65,7 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     pub fn log(&self, name: &str) -> ReplicatedLogBuilder {
-        ReplicatedLogBuilder {
-            mesh: self.clone(),
-            name: name.into(),
+        let settings = Settings {
             keeping: Keeping::default(),
             voters: Voters::Any(3),
             silence: SILENCE,
@@ -76,7 +75,8 @@ impl Mesh {
             is_learner: false,
             is_on_trial: false,
             dead: Vec::new(),
-        }
+        };
+        ReplicatedLogBuilder { mesh: self.clone(), name: name.into(), settings }
     }
 }
 
@@ -86,16 +86,7 @@ impl Mesh {
 pub struct ReplicatedLogBuilder {
     mesh: Mesh,
     name: String,
-    keeping: Keeping,
-    voters: Voters,
-    silence: Duration,
-    timeouts: Timeouts,
-    near: Option<String>,
-    exists: bool,
-    is_learner: bool,
-    is_on_trial: bool,
-    /// No founding waits for these.
-    dead: Vec<EntityId>,
+    settings: Settings,
 }
 
 impl ReplicatedLogBuilder {
@@ -111,14 +102,14 @@ impl ReplicatedLogBuilder {
     /// been shut down, or whom the mesh has forgotten, and new nodes would found a second one.
     /// [`Self::existing`] rules that out; so does [`Self::voters`], as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {
-        self.voters = Voters::Any(count);
+        self.settings.voters = Voters::Any(count);
         self
     }
 
     /// As [`Self::replicas`], but only these 1 to 7 nodes found the log, all of them together, and not while the mesh knows of a copy that
     /// they cannot reach. It does not change a log that exists: [`ReplicatedLog::members`] does.
     pub fn voters(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
-        self.voters = Voters::These(nodes.into_iter().collect());
+        self.settings.voters = Voters::These(nodes.into_iter().collect());
         self
     }
 
@@ -127,27 +118,27 @@ impl ReplicatedLogBuilder {
     /// shut down or have lost their rights, begin no empty log in its place. Nor do others found one by [number](Self::replicas), or with a
     /// single voter, while this node waits: so do not say it before the log is founded.
     pub fn existing(mut self) -> Self {
-        self.exists = true;
+        self.settings.exists = true;
         self
     }
 
     /// Votes go to the nodes that have the replicated log of this name open when they open this one, as far as there are some; that counts
     /// before zones. Say it on all nodes. It changes nothing where the voters are named.
     pub fn near(mut self, name: &str) -> Self {
-        self.near = Some(name.into());
+        self.settings.near = Some(name.into());
         self
     }
 
     /// This node has a copy for its own readers, and may append, but gets no vote unless it is named for one: however far away or short-lived
     /// it is, no other member waits for it. It founds no log.
     pub fn learner(mut self) -> Self {
-        self.is_learner = true;
+        self.settings.is_learner = true;
         self
     }
 
     /// This node takes the vote of no other one before [`ReplicatedLog::end_trial`].
     pub(crate) fn on_trial(mut self) -> Self {
-        self.is_on_trial = true;
+        self.settings.is_on_trial = true;
         self
     }
 
@@ -155,7 +146,7 @@ impl ReplicatedLogBuilder {
     /// attempt in vain. These are the limits of that: 450 ms and 16 s unless set, and never less than 10 ms. A leader waits for a slow disk
     /// up to `most`, too, or for a second if that is more. If two round trips and two writes take longer than `most`, or three elections were in vain, those get up to 16 s all the same.
     pub fn timeouts(mut self, least: Duration, most: Duration) -> Self {
-        self.timeouts = Timeouts::new(least, most);
+        self.settings.timeouts = Timeouts::new(least, most);
         self
     }
 
@@ -165,12 +156,13 @@ impl ReplicatedLogBuilder {
     ///
     /// If the leader's machine answers that its socket is gone, as after it was killed, nodes on Linux wait up to a second less, down to 450 ms.
     pub fn silence(mut self, time: Duration) -> Self {
-        self.silence = time.max(Duration::from_millis(100));
+        self.settings.silence = time.max(Duration::from_millis(100));
         self
     }
 
     /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
-    /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again. But it fails with
+    /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again, unless a [reader](Self::nearby) has asked
+    /// for it meanwhile: then the next `open` with the same settings goes on with that copy. It fails with
     /// [`LogError::Another`] if after 10 s it has no majority, and a member has another log, as one does that was [recovered](Self::recover).
     ///
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
@@ -180,7 +172,7 @@ impl ReplicatedLogBuilder {
     /// After 20 s it does so even if no member knows whether its last records are committed. Should it have shown some of those before a
     /// crash, they come again when the log goes on.
     pub async fn open(self) -> Result<ReplicatedLog, LogError> {
-        match &self.voters {
+        match &self.settings.voters {
             Voters::Any(count) => check_count(*count)?,
             Voters::These(nodes) => check_voters(nodes)?,
             Voters::Existing => {}
@@ -190,7 +182,7 @@ impl ReplicatedLogBuilder {
     }
 
     fn joining(&self) -> Opening {
-        Opening::Join(if self.exists { Voters::Existing } else { self.voters.clone() })
+        Opening::Join(if self.settings.exists { Voters::Existing } else { self.settings.voters.clone() })
     }
 
     /// The log for a reader: the copy that is open on this node, or else a new [learner](Self::learner), which is opened as this builder says.
@@ -235,13 +227,27 @@ impl ReplicatedLogBuilder {
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
-        let log = self.begin(opening).await?;
+        let settings = matches!(opening, Opening::Join(_)).then(|| self.settings.clone());
+        let log = match settings.as_ref().and_then(|_| self.given_up()) {
+            Some(log) => log,
+            None => self.begin(opening).await?,
+        };
+        let mut opener = log.shelf().ok_or(LogError::Closed)?.opener.lock_arc().await;
+        *opener = settings;
         drop(turn);
         let led = log.led().await;
+        *opener = None;
         if let Err(LogError::Another { .. }) = led {
             log.close().await;
         }
         led.map(|()| log)
+    }
+
+    /// The copy of an earlier `open` with the same settings whose future was dropped, if a reader or a call keeps that open.
+    fn given_up(&self) -> Option<ReplicatedLog> {
+        let log = open_copy(&self.mesh, &self.name)?;
+        let is_alike = log.shelf()?.opener.try_lock()?.as_ref() == Some(&self.settings);
+        is_alike.then_some(log)
     }
 
     /// Waits until nobody else on this node opens the files of this name.
@@ -258,9 +264,9 @@ impl ReplicatedLogBuilder {
 
     /// Opens this node's copy, which then looks for the others.
     async fn begin(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
-        let Self {
-            mesh, name, voters, keeping, silence, timeouts, near, is_learner, is_on_trial, dead, ..
-        } = self;
+        let Self { mesh, name, settings } = self;
+        let Settings { voters, keeping, silence, timeouts, near, is_learner, is_on_trial, dead, .. } =
+            settings;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {

@@ -16,6 +16,7 @@ use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
 use super::programs::{Programs, Question};
+use super::settings::Settings;
 use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
@@ -94,6 +95,8 @@ pub(crate) struct Shelf {
     pub round: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
+    /// The settings of an `open` that has not returned; held while that waits.
+    pub opener: Arc<async_lock::Mutex<Option<Settings>>>,
     /// By such a name: held by who appends its events.
     pub turns: Arc<Mutex<BTreeMap<String, Arc<async_lock::Mutex<()>>>>>,
     /// By the name of the fold.

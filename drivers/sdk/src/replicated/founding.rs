@@ -39,7 +39,7 @@ impl ReplicatedLogBuilder {
     /// The new log is empty: if a copy is left anywhere, [`Self::recover`] that instead. Should one of these nodes come back with a copy, there
     /// are two logs of this name, which never mix.
     pub fn without(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
-        self.dead = nodes.into_iter().collect();
+        self.settings.dead = nodes.into_iter().collect();
         self
     }
 }

@@ -15,13 +15,13 @@ impl ReplicatedLogBuilder {
     /// What a [state](crate::fold) on any member needs stays until this member and a majority of the voters have a snapshot of it. A member
     /// that lacks records which are gone fetches these snapshots, and its readers are told what is [lost](crate::log::Entry::Lost).
     pub fn keep(mut self, bytes: u64) -> Self {
-        self.keeping.bytes = bytes;
+        self.settings.keeping.bytes = bytes;
         self
     }
 
     /// What this member does when its disk is full; unless set, it waits for room.
     pub fn when_full(mut self, what: WhenFull) -> Self {
-        self.keeping.when_full = what;
+        self.settings.keeping.when_full = what;
         self
     }
 

@@ -63,6 +63,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         bytes,
         round,
         at_leader,
+        opener: Arc::default(),
         turns,
         calls,
         wishes,
