@@ -303,12 +303,16 @@ impl Snapshots {
         self.better().filter(move |(_, saved)| covered(self.own.as_ref(), &saved.name) < applied)
     }
 
-    /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have.
-    pub fn cover(&self, position: u64, leader: &EntityId) -> bool {
-        let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
+    /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have. Only a
+    /// fold counts of which that has more, or another one that `is_awaited`.
+    pub fn cover(&self, position: u64, leader: &EntityId, is_awaited: impl Fn(&EntityId) -> bool) -> bool {
+        let lacks = |name: &str, covers: u64| covered(self.own.as_ref(), name) < covers.min(position);
+        let awaited = || self.heard.iter().filter(|(node, _)| *node == leader || is_awaited(node));
+        let is_due =
+            |Saved { name, .. }: &Saved| awaited().any(|(_, its)| lacks(name, covered(Some(its), name)));
         self.own.is_some()
             && self.heard.contains_key(leader)
-            && !self.wanted(position).any(|(_, saved)| lacks(saved))
+            && !self.wanted(position).any(|(_, saved)| lacks(&saved.name, saved.covers()) && is_due(saved))
     }
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
@@ -531,10 +535,19 @@ mod tests {
             [behind.offers(8, 0), behind.offers(4, 6), behind.offers(4, 0)],
             [offers.clone(), offers, Offers::new()]
         );
-        assert!(behind.cover(3, &NODES[1]) && !behind.cover(4, &NODES[1]));
-        assert!(!known(&[], &[]).cover(4, &NODES[1]), "the leader has not said what it holds");
+        assert!(behind.cover(3, &NODES[1], |_| true) && !behind.cover(4, &NODES[1], |_| true));
+        assert!(!known(&[], &[]).cover(4, &NODES[1], |_| true), "the leader has not said what it holds");
         let newer = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
-        assert!(newer.offers(8, 3).is_empty() && newer.cover(3, &NODES[1]));
+        assert!(newer.offers(8, 3).is_empty() && newer.cover(3, &NODES[1], |_| true));
+    }
+
+    #[test]
+    fn a_copy_fetches_what_only_a_learner_has_but_does_not_wait_for_it() {
+        let new = known(&[], &[&[], &[blob(8, 1)]]);
+        assert_eq!([true, false].map(|votes| new.cover(6, &NODES[1], |_| votes)), [false, true]);
+        assert_eq!(new.offers(6, 6).len(), 1);
+        let updated = known(&[blob(3, 2)], &[&[blob(8, 1)], &[blob(9, 2)]]);
+        assert!(!updated.cover(6, &NODES[1], |_| false), "the leader has a state with those records");
     }
 
     #[test]
@@ -548,7 +561,7 @@ mod tests {
     fn a_copy_takes_the_snapshot_of_an_older_program_if_no_other_has_what_is_gone() {
         let alone = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
         assert_eq!(alone.offers(3, 6), Offers::from([(blob(8, 1), [NODES[1]].to_vec())]));
-        assert!(!alone.cover(6, &NODES[1]));
+        assert!(!alone.cover(6, &NODES[1], |_| true));
         let second = known(&[blob(3, 2)], &[&[blob(8, 1)], &[blob(7, 2)]]);
         assert_eq!(second.offers(3, 6), Offers::from([(blob(7, 2), [NODES[2]].to_vec())]));
     }

@@ -152,6 +152,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a question for the latest is lost with a member", latest::lost),
     ("a member opens the log again and again while nothing is committed", appends::reopened),
     ("several callers at each member ask for the latest", latest::shared),
+    ("a voter has missed records, and the only snapshot of a state does not come", trimmed::out_of_reach),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -175,3 +175,30 @@ pub(super) fn one_disk(crew: &mut Crew) -> Outcome {
     crew.compute(&[2], OLD)?;
     crew.agree(&[2], &[])
 }
+
+/// It takes minutes to come from a learner, and never does from a voter whose disk hangs. The log needs the voter that is behind meanwhile.
+pub(super) fn out_of_reach(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let holder = crew.case([SPARE, 2]);
+    crew.closes(holder)?;
+    crew.open_as(&[holder], &|log| log.keep(ALL))?;
+    crew.elects(1)?;
+    (0..8).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    crew.folder(3, RECORDS).stall();
+    crew.trim(if holder == SPARE { &[1, 2] } else { &[1] })?;
+    let limit = |crew: &mut Crew, rate| {
+        for voter in VOTERS.into_iter().filter(|voter| *voter != holder) {
+            let link = &mut crew.world.link(holder, voter).config;
+            (link.rate, link.queue) = (rate, 3_000);
+        }
+    };
+    limit(crew, Some(48_000));
+    crew.compute(&[holder], OLD)?;
+    [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.folder(2, which).stall());
+    crew.folder(3, RECORDS).go_on();
+    crew.appends(1, Kind::Plain, 0)?;
+    [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.folder(2, which).go_on());
+    limit(crew, None);
+    crew.compute(&[3], OLD)?;
+    crew.agree(&[3], &[])
+}

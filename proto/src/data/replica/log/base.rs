@@ -135,7 +135,7 @@ impl Replicated {
         if !has_all && !base.has_searched {
             self.search(now, &mut base);
         }
-        let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
+        let is_covered = self.is_covered(&base) || planted!(BaseBare);
         if !has_all && base.has_searched && is_covered && self.bridge(now, &mut base) {
             self.base = Some(base);
             return true;
@@ -147,6 +147,19 @@ impl Replicated {
         }
         self.base = Some(base);
         false
+    }
+
+    /// Whether it has the snapshots for a base. The log may stand until then, so it does not wait for a state that only a learner has, or a
+    /// voter whose disk hangs: it fetches that afterwards, as if they had been away.
+    fn is_covered(&self, base: &Base) -> bool {
+        let Phase::Keeping(replica, _) = &self.phase else { return false };
+        let members =
+            if let Say::Base { members, .. } = &base.frame.say { members } else { replica.members() };
+        let is_awaited = |node: &EntityId| {
+            let hangs = self.others.get(node).is_some_and(|it| it.standing.hangs);
+            !hangs && members.voters().any(|voter| voter.node == *node) || planted!(LearnerAwaited)
+        };
+        self.trimming.snapshots.cover(base.at.position, &base.leader, is_awaited)
     }
 
     /// Puts a hole in the place of damaged records, so that it can take those behind them. Whether it did.
