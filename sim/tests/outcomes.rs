@@ -787,3 +787,26 @@ fn a_state_that_does_without_removed_records_holds_up_no_change_of_the_voters() 
         log.members([id(0), id(1)]).await.unwrap();
     });
 }
+
+#[test]
+fn a_member_that_catches_up_elects_a_voter_which_is_none_in_an_old_list() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    all.open([3], |log| log.learner());
+    let (leader, learner) = (all.log(0), all.log(3));
+    all.append(3);
+    all.world.disk(3, "node/net-logs/orders").stall();
+    all.on(0, async move {
+        leader.elect(id(0)).await.unwrap();
+        for (records, voters) in [(20, 2), (700, 3)] {
+            for _ in 0..records {
+                leader.append(RECORD).unwrap().await.unwrap();
+            }
+            leader.members((0..voters).map(id)).await.unwrap();
+        }
+    });
+    let elected = all.begin(3, async move { learner.elect(id(2)).await });
+    all.run_for(secs(1));
+    all.world.disk(3, "node/net-logs/orders").go_on();
+    all.end(&elected).unwrap();
+}

@@ -573,3 +573,21 @@ fn an_open_that_was_given_up_can_be_repeated_though_a_reader_waits_for_that_copy
     let _both = [again, reader].map(|call| all.end(&call).expect("it opens"));
     assert!(all.on(0, log.open()).is_err(), "it is open");
 }
+
+#[test]
+fn a_restore_that_was_given_up_can_be_repeated_beside_a_reader() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    all.append(2);
+    all.crash(2);
+    all.start(2);
+    all.world.partition(&[2], &[0, 1], true);
+    let log = all.node(2).log("orders");
+    let first = log.clone().restore();
+    let given_up = all.begin(2, async { rt::timeout(Duration::from_secs(2), first).await });
+    all.run_for(Duration::from_secs(1));
+    let _reader = all.begin(2, log.clone().nearby());
+    assert!(all.end(&given_up).is_err());
+    all.world.partition(&[2], &[0, 1], false);
+    all.on(2, log.restore()).expect("it goes on with that copy");
+}

@@ -162,7 +162,8 @@ impl ReplicatedLogBuilder {
 
     /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
     /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again, unless a [reader](Self::nearby) has asked
-    /// for it meanwhile: then the next `open` with the same settings goes on with that copy. It fails with
+    /// for it meanwhile: then the same call with the same settings goes on with that copy, as does [`Self::restore`] or [`Self::recover`]
+    /// after itself, and any other one fails until the reader has dropped it. It fails with
     /// [`LogError::Another`] if after 10 s it has no majority, and a member has another log, as one does that was [recovered](Self::recover).
     ///
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
@@ -227,13 +228,13 @@ impl ReplicatedLogBuilder {
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
-        let settings = matches!(opening, Opening::Join(_)).then(|| self.settings.clone());
-        let log = match settings.as_ref().and_then(|_| self.given_up()) {
+        let attempt = (opening.clone(), self.settings.clone());
+        let log = match self.given_up(&attempt) {
             Some(log) => log,
             None => self.begin(opening).await?,
         };
         let mut opener = log.shelf().ok_or(LogError::Closed)?.opener.lock_arc().await;
-        *opener = settings;
+        *opener = Some(attempt);
         drop(turn);
         let led = log.led().await;
         *opener = None;
@@ -243,10 +244,10 @@ impl ReplicatedLogBuilder {
         led.map(|()| log)
     }
 
-    /// The copy of an earlier `open` with the same settings whose future was dropped, if a reader or a call keeps that open.
-    fn given_up(&self) -> Option<ReplicatedLog> {
+    /// The copy of the same attempt whose future was dropped, if a reader or a call keeps that open.
+    fn given_up(&self, attempt: &(Opening, Settings)) -> Option<ReplicatedLog> {
         let log = open_copy(&self.mesh, &self.name)?;
-        let is_alike = log.shelf()?.opener.try_lock()?.as_ref() == Some(&self.settings);
+        let is_alike = log.shelf()?.opener.try_lock()?.as_ref() == Some(attempt);
         is_alike.then_some(log)
     }
 
@@ -740,13 +741,16 @@ impl ReplicatedLog {
             self.barrier().await?;
         }
         let can = |status: &Status| status.voters().any(|voter| voter == node);
-        let status =
-            self.until_granted(Wish::Leader(node), |now| now.leader == Some(node) || !can(now)).await?;
-        if can(&status) {
-            Ok(())
-        } else {
-            Err(LogError::Members(format!("{node} does not vote, so it cannot lead")))
+        while !can(&self
+            .until_granted(Wish::Leader(node), |now| now.leader == Some(node) || !can(now))
+            .await?)
+        {
+            // A copy that catches up passes through old lists.
+            if !can(&self.agreed(|_| true).await?) {
+                return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
+            }
         }
+        Ok(())
     }
 
     /// From now on this voter leads whenever it can; with `None` the one that is nearest to a majority does, as at first. All members go by it,

@@ -11,7 +11,7 @@ use async_channel::{Receiver, Sender};
 use net_proto::exchange::BlobId;
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::log::Gone;
-use net_proto::replica::Status;
+use net_proto::replica::{Opening, Status};
 use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
@@ -95,8 +95,8 @@ pub(crate) struct Shelf {
     pub round: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
-    /// The settings of an `open` that has not returned; held while that waits.
-    pub opener: Arc<async_lock::Mutex<Option<Settings>>>,
+    /// How it is being opened, until that call returns; held while it waits.
+    pub opener: Arc<async_lock::Mutex<Option<(Opening, Settings)>>>,
     /// By such a name: held by who appends its events.
     pub turns: Arc<Mutex<BTreeMap<String, Arc<async_lock::Mutex<()>>>>>,
     /// By the name of the fold.
