@@ -753,7 +753,17 @@ impl Keeper {
         self.fetching.retain(|_, (saved, _)| offers.contains_key(saved));
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
         let (mut notes, mut objections) = (self.own.clone(), mem::take(&mut self.objections));
-        for (name, saved) in best {
+        for (name, mut saved) in best {
+            // Who said so had not heard this member. What is held here may soon be the only snapshot.
+            if saved.form == Form::Forgotten && self.is_in_use(name) {
+                let objection = objections.remove(saved).unwrap_or_else(|| Rescue::own(&self.shelf, saved));
+                self.objections.insert(saved.clone(), objection);
+                // That takes a commit, which may wait for this copy, and this for a snapshot.
+                let Some(next) = offers.keys().rfind(|it| it.name == *name && it.covers() > 0) else {
+                    continue;
+                };
+                saved = next;
+            }
             // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
             // for a new one: it may begin behind records that are gone, and only its snapshot says so.
             if saved.covers() > 0 && self.held(name).is_none() && self.group.status().folds.contains(name) {
@@ -766,12 +776,6 @@ impl Keeper {
                 }
                 (None, Form::Blob { id, .. }) => {
                     self.fetch(saved, id, offers.get(saved).cloned().unwrap_or_default())
-                }
-                // Who said so had not heard this member. What is held here may soon be the only snapshot.
-                (None, Form::Forgotten) if self.is_in_use(name) => {
-                    let objection =
-                        objections.remove(saved).unwrap_or_else(|| Rescue::own(&self.shelf, saved));
-                    self.objections.insert(saved.clone(), objection);
                 }
                 (None, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
             }

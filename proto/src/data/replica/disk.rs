@@ -24,6 +24,8 @@ const LINEAGE: &[u8] = b"replica:lineage";
 pub(super) const FOLDS: &[u8] = b"replica:folds";
 /// The key of the mark with the position of the first record for readers, if a whole file lies before that.
 const FIRST: &[u8] = b"replica:first";
+/// The key of the mark with the last position of the newest [hole](Hole).
+const HOLE: &[u8] = b"replica:hole";
 /// Most runs of a commit, and so of a batch.
 pub(super) const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
@@ -144,6 +146,8 @@ pub(super) struct Disk {
     /// Positions between two records for readers, applied since it was opened; and those before the very first one, on which a state may have
     /// begun without a snapshot. Only where a file ends: there the log may come to begin.
     hidden: Vec<Range<u64>>,
+    /// Where the newest hole ends that is applied; 0 if it has had none.
+    pub hole: u64,
 }
 
 impl Disk {
@@ -171,6 +175,7 @@ impl Disk {
             settled: 0,
             last_gone: 0,
             hidden: Vec::new(),
+            hole: 0,
         }
     }
 
@@ -203,7 +208,8 @@ impl Disk {
         if let Some(Ok(Message::Lineage(lineage))) = self.files.marked(LINEAGE).map(Message::decode_exact) {
             self.lineage = lineage;
         }
-        let first = self.files.marked(FIRST).and_then(|it| it.try_into().ok()).map(u64::from_le_bytes);
+        let (first, hole) = (self.marked_position(FIRST), self.marked_position(HOLE));
+        self.hole = hole.unwrap_or(0);
         self.hidden.extend(first.filter(|_| !planted!(FirstForgotten)).map(|first| 1..first));
         // A crash may leave a new file without its first commit. One that was to begin further on is hidden; one that was to replace
         // records has taken them away, and as the leader had others they were not committed.
@@ -218,6 +224,10 @@ impl Disk {
         (self.marked, self.settled) = (summary.applied, summary.applied);
         (self.summary, self.start) = (Summary { end, ..summary }, summary.applied + 1);
         Ok(())
+    }
+
+    fn marked_position(&self, key: &[u8]) -> Option<u64> {
+        self.files.marked(key)?.try_into().ok().map(u64::from_le_bytes)
     }
 
     /// This is in the very next commit, which may come before that of the first write.
@@ -486,6 +496,9 @@ impl Disk {
         {
             _ = self.files.mark(FIRST, &end.to_le_bytes());
         }
+        if self.hole > 0 && self.marked_position(HOLE) != Some(self.hole) {
+            _ = self.files.mark(HOLE, &self.hole.to_le_bytes());
+        }
         if self.lineage_due > 0 {
             let is_next = !self.files.has_changed(LINEAGE);
             let fits = self.files.mark(LINEAGE, &Message::Lineage(self.lineage.clone()).to_vec());
@@ -564,6 +577,7 @@ impl Disk {
             summary.visible = summary.applied;
         } else if let Ok(Some(hole)) = Hole::of(&run) {
             summary.visible = summary.visible.max(hole.visible.min(summary.applied));
+            self.hole = summary.applied;
         }
         self.held += run.bytes() + EACH;
         while self.held > RECENT

@@ -271,12 +271,15 @@ impl Snapshots {
     }
 
     /// The same, and for each fold that lacks records up to `gone` even with those, the snapshots of older programs that have them.
-    fn wanted(&self, gone: u64) -> impl Iterator<Item = (EntityId, &Saved)> {
+    /// What the `unawaited` hold may not come, and so takes the place of none.
+    fn wanted(&self, gone: u64, unawaited: &[EntityId]) -> impl Iterator<Item = (EntityId, &Saved)> {
         let older = self.compared.older.iter().map(|(node, saved)| (*node, saved));
         let older = older.filter(move |(_, saved)| {
             saved.covers() >= gone
                 && covered(self.own.as_ref(), &saved.name) < gone
-                && !self.better().any(|(_, other)| other.name == saved.name && other.covers() >= gone)
+                && !self.better().any(|(node, other)| {
+                    other.name == saved.name && other.covers() >= gone && !unawaited.contains(&node)
+                })
         });
         self.better().chain(older)
     }
@@ -288,9 +291,9 @@ impl Snapshots {
 
     /// What a copy should fetch that has the records up to `applied`, and is to do without those up to `gone`. A snapshot that is ahead
     /// of its records is among them only if it needs one.
-    pub fn offers(&self, applied: u64, gone: u64) -> Offers {
+    pub fn offers(&self, applied: u64, gone: u64, unawaited: &[EntityId]) -> Offers {
         let mut offers = Offers::new();
-        for (node, saved) in self.wanted(gone) {
+        for (node, saved) in self.wanted(gone, unawaited) {
             if saved.covers() <= applied || covered(self.own.as_ref(), &saved.name) < gone {
                 offers.entry(saved.clone()).or_default().push(node);
             }
@@ -303,16 +306,15 @@ impl Snapshots {
         self.better().filter(move |(_, saved)| covered(self.own.as_ref(), &saved.name) < applied)
     }
 
-    /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have. Only a
-    /// fold counts of which that has more, or another one that `is_awaited`.
-    pub fn cover(&self, position: u64, leader: &EntityId, is_awaited: impl Fn(&EntityId) -> bool) -> bool {
-        let lacks = |name: &str, covers: u64| covered(self.own.as_ref(), name) < covers.min(position);
-        let awaited = || self.heard.iter().filter(|(node, _)| *node == leader || is_awaited(node));
-        let is_due =
-            |Saved { name, .. }: &Saved| awaited().any(|(_, its)| lacks(name, covered(Some(its), name)));
+    /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have; but for what
+    /// only the `unawaited` hold.
+    pub fn cover(&self, position: u64, leader: &EntityId, unawaited: &[EntityId]) -> bool {
+        let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
         self.own.is_some()
             && self.heard.contains_key(leader)
-            && !self.wanted(position).any(|(_, saved)| lacks(&saved.name, saved.covers()) && is_due(saved))
+            && !self
+                .wanted(position, unawaited)
+                .any(|(node, saved)| !unawaited.contains(&node) && lacks(saved))
     }
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
@@ -509,7 +511,7 @@ mod tests {
     fn a_copy_that_waits_behind_a_base_takes_the_snapshot_of_the_leader_if_that_reaches_it() {
         let new = known(&[], &[&[blob(8, 1)], &[blob(9, 1)]]);
         for (base, best) in [(8, blob(8, 1)), (9, blob(9, 1))] {
-            let mut offers = new.offers(0, base);
+            let mut offers = new.offers(0, base, &[]);
             narrow(&mut offers, &NODES[1], base);
             assert_eq!(offers.keys().next_back(), Some(&best));
         }
@@ -519,7 +521,7 @@ mod tests {
     fn a_snapshot_that_does_not_come_gives_way_to_one_that_reaches_the_base() {
         let new = known(&[], &[&[blob(9, 1)], &[blob(8, 1)]]);
         let left = |base: u64, stalled: &[u64]| {
-            let mut offers = new.offers(0, base);
+            let mut offers = new.offers(0, base, &[]);
             pass_over(&mut offers, &mut stalled.iter().map(|through| blob(*through, 1)).collect(), base);
             narrow(&mut offers, &NODES[1], base);
             offers.keys().map(Saved::covers).collect::<Vec<_>>()
@@ -532,22 +534,29 @@ mod tests {
         let behind = known(&[blob(3, 1)], &[&[blob(8, 1)], &[blob(8, 1)]]);
         let offers = Offers::from([(blob(8, 1), NODES[1..].to_vec())]);
         assert_eq!(
-            [behind.offers(8, 0), behind.offers(4, 6), behind.offers(4, 0)],
+            [behind.offers(8, 0, &[]), behind.offers(4, 6, &[]), behind.offers(4, 0, &[])],
             [offers.clone(), offers, Offers::new()]
         );
-        assert!(behind.cover(3, &NODES[1], |_| true) && !behind.cover(4, &NODES[1], |_| true));
-        assert!(!known(&[], &[]).cover(4, &NODES[1], |_| true), "the leader has not said what it holds");
+        assert!(behind.cover(3, &NODES[1], &[]) && !behind.cover(4, &NODES[1], &[]));
+        assert!(!known(&[], &[]).cover(4, &NODES[1], &[]), "the leader has not said what it holds");
         let newer = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
-        assert!(newer.offers(8, 3).is_empty() && newer.cover(3, &NODES[1], |_| true));
+        assert!(newer.offers(8, 3, &[]).is_empty() && newer.cover(3, &NODES[1], &[]));
     }
 
     #[test]
     fn a_copy_fetches_what_only_a_learner_has_but_does_not_wait_for_it() {
-        let new = known(&[], &[&[], &[blob(8, 1)]]);
-        assert_eq!([true, false].map(|votes| new.cover(6, &NODES[1], |_| votes)), [false, true]);
-        assert_eq!(new.offers(6, 6).len(), 1);
-        let updated = known(&[blob(3, 2)], &[&[blob(8, 1)], &[blob(9, 2)]]);
-        assert!(!updated.cover(6, &NODES[1], |_| false), "the leader has a state with those records");
+        let (new, learner) = (known(&[], &[&[], &[blob(8, 1)]]), &NODES[2..]);
+        assert!(!new.cover(6, &NODES[1], &[]) && new.cover(6, &NODES[1], learner));
+        assert_eq!(new.offers(6, 6, learner).len(), 1);
+    }
+
+    #[test]
+    fn the_snapshot_of_an_older_program_gives_way_to_none_that_is_not_awaited() {
+        let (updated, learner) = (known(&[blob(3, 2)], &[&[blob(8, 1)], &[blob(9, 2)]]), &NODES[2..]);
+        assert!(!updated.cover(6, &NODES[1], learner));
+        let mut offers = updated.offers(3, 6, learner);
+        narrow(&mut offers, &NODES[1], 6);
+        assert!(offers.keys().eq([&blob(8, 1)]));
     }
 
     #[test]
@@ -560,10 +569,10 @@ mod tests {
     #[test]
     fn a_copy_takes_the_snapshot_of_an_older_program_if_no_other_has_what_is_gone() {
         let alone = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
-        assert_eq!(alone.offers(3, 6), Offers::from([(blob(8, 1), [NODES[1]].to_vec())]));
-        assert!(!alone.cover(6, &NODES[1], |_| true));
+        assert_eq!(alone.offers(3, 6, &[]), Offers::from([(blob(8, 1), [NODES[1]].to_vec())]));
+        assert!(!alone.cover(6, &NODES[1], &[]));
         let second = known(&[blob(3, 2)], &[&[blob(8, 1)], &[blob(7, 2)]]);
-        assert_eq!(second.offers(3, 6), Offers::from([(blob(7, 2), [NODES[2]].to_vec())]));
+        assert_eq!(second.offers(3, 6, &[]), Offers::from([(blob(7, 2), [NODES[2]].to_vec())]));
     }
 
     #[test]

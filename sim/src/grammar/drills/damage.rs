@@ -4,7 +4,7 @@ use net_sdk::FoldError;
 use net_sdk::log::{Entry, Gone, Start};
 
 use super::crew::{
-    ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+    ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::tally::{self, Kind, LENIENT, OLD, Tally};
 use crate::plan::DiskFault;
@@ -286,4 +286,33 @@ pub(super) fn sole_archive(crew: &mut Crew) -> Outcome {
     crew.closes(3)?;
     crew.open_as(&[3], &|log| log.learner())?;
     crew.names(&[1, 2, SPARE])
+}
+
+/// It keeps everything, so only its hole shows that it needs one. `members` says `Ok` when it has that again.
+pub(super) fn behind_hole(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.open_as(&[2], &|log| log.keep(KEEP))?;
+    crew.compute(&[2], OLD)?;
+    crew.appends(1, Kind::Marked, 0)?;
+    crew.trim(&[2])?;
+    [2, 1].into_iter().try_for_each(|node| crew.closes(node))?;
+    crew.damages(1, &Kind::Marked.record(0))?;
+    crew.open(&[1, SPARE])?;
+    crew.latest(SPARE)?;
+    crew.world.run_for(WATCH)?;
+    crew.stops(SPARE)?;
+    crew.removes(SPARE, SNAPSHOTS, "");
+    crew.folder(1, SNAPSHOTS).stall();
+    crew.open(&[SPARE])?;
+    crew.patience = MINUTE + 5 * WATCH;
+    let asks = crew.case([1, SPARE]);
+    let (log, id) = (crew.log(asks), crew.id(SPARE));
+    let (rule, call) =
+        ("state: no change is done while the new voter lacks it", async move { log.members([id]).await });
+    crew.fails(asks, rule, call, |why| why.to_string().contains("snapshot"))?;
+    crew.folder(1, SNAPSHOTS).go_on();
+    crew.names(&[SPARE])?;
+    crew.kills(1);
+    crew.compute(&[SPARE], OLD)?;
+    crew.agree(&[SPARE], &[])
 }

@@ -153,6 +153,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a member opens the log again and again while nothing is committed", appends::reopened),
     ("several callers at each member ask for the latest", latest::shared),
     ("a voter has missed records, and the only snapshot of a state does not come", trimmed::out_of_reach),
+    ("a new voter has got past a lost record, and lacks the snapshot with it", damage::behind_hole),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

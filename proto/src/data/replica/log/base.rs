@@ -9,7 +9,7 @@ use super::{Other, Phase, Replicated};
 use crate::identity::EntityId;
 use crate::log::MAX_RUN;
 use crate::replica::upkeep::Answer;
-use crate::replica::{Frame, Hole, In, Members, Place, Say};
+use crate::replica::{Frame, Hole, In, Member, Members, Place, Say};
 use crate::time::Instant;
 
 /// So many more seconds a copy without a vote gives an archive that has stopped amid the records before a base; and any copy gives a
@@ -23,6 +23,8 @@ pub(super) struct Base {
     link: u64,
     frame: Frame,
     pub at: Place,
+    /// By the list that came with it: that of this copy may be years old.
+    voters: Vec<Member>,
     /// Who may have the records, the leader first.
     sources: Vec<EntityId>,
     search: Search,
@@ -61,6 +63,11 @@ impl Base {
     pub const fn due(&self) -> Option<Instant> {
         self.search.due
     }
+
+    /// Whether this copy has a vote.
+    fn counts_on(&self, copy: u64) -> bool {
+        self.voters.iter().any(|voter| voter.replica == copy)
+    }
 }
 
 impl Replicated {
@@ -70,13 +77,12 @@ impl Replicated {
             return Some(frame);
         };
         let (at, members) = match &frame.say {
-            Say::Base { at, members, .. } => (*at, Some(members)),
-            Say::Batch { before, term, runs, .. } if replica.has(*before) => match &runs[..] {
-                [run] if run.is_hole() => {
-                    (Place { term: *term, position: before.position + u64::from(run.len()) }, None)
-                }
-                _ => return Some(frame),
-            },
+            Say::Base { at, members, .. } => (*at, members.clone()),
+            Say::Batch { before, term, runs, .. } if replica.has(*before) => {
+                let [run] = &runs[..] else { return Some(frame) };
+                let Ok(Some(Hole { settled: (_, members), .. })) = Hole::of(run) else { return Some(frame) };
+                (Place { term: *term, position: before.position + u64::from(run.len()) }, members)
+            }
             _ => return Some(frame),
         };
         if frame.log != replica.log
@@ -95,17 +101,19 @@ impl Replicated {
         }
         // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
         replica.commit(replica.kept.outline.end_of(at.term), &mut self.out);
-        let link = other.link;
+        let (link, voters) = (other.link, members.voters().copied().collect());
         let is_alike =
             |base: &Base| base.link == link && discriminant(&base.frame.say) == discriminant(&frame.say);
         if let Some(earlier) = self.base.take().filter(is_alike) {
-            self.base = Some(Base { frame, at, ..earlier });
+            self.base = Some(Base { frame, at, voters, ..earlier });
             return None;
         }
         // For those of a hole the leader has asked them all.
-        let sources = members.map_or_else(Vec::new, |members| self.sources(leader, members));
+        let sources =
+            if let Say::Base { .. } = frame.say { self.sources(leader, &members) } else { Vec::new() };
         let ((search, missing), has_searched) = (Default::default(), sources.is_empty());
-        self.base = Some(Base { leader, link, frame, at, sources, search, idle: 0, has_searched, missing });
+        self.base =
+            Some(Base { leader, link, frame, at, voters, sources, search, idle: 0, has_searched, missing });
         None
     }
 
@@ -135,7 +143,9 @@ impl Replicated {
         if !has_all && !base.has_searched {
             self.search(now, &mut base);
         }
-        let is_covered = self.is_covered(&base) || planted!(BaseBare);
+        let unawaited = self.unawaited(&base);
+        let is_covered =
+            self.trimming.snapshots.cover(base.at.position, &base.leader, &unawaited) || planted!(BaseBare);
         if !has_all && base.has_searched && is_covered && self.bridge(now, &mut base) {
             self.base = Some(base);
             return true;
@@ -149,17 +159,18 @@ impl Replicated {
         false
     }
 
-    /// Whether it has the snapshots for a base. The log may stand until then, so it does not wait for a state that only a learner has, or a
-    /// voter whose disk hangs: it fetches that afterwards, as if they had been away.
-    fn is_covered(&self, base: &Base) -> bool {
-        let Phase::Keeping(replica, _) = &self.phase else { return false };
-        let members =
-            if let Say::Base { members, .. } = &base.frame.say { members } else { replica.members() };
-        let is_awaited = |node: &EntityId| {
-            let hangs = self.others.get(node).is_some_and(|it| it.standing.hangs);
-            !hangs && members.voters().any(|voter| voter.node == *node) || planted!(LearnerAwaited)
-        };
-        self.trimming.snapshots.cover(base.at.position, &base.leader, is_awaited)
+    /// The members whose snapshots it fetches only behind the base, as if they were away: those whose disks hang; and if this copy votes, so
+    /// that the log may stand meanwhile, those that do not.
+    pub(super) fn unawaited(&self, base: &Base) -> Vec<EntityId> {
+        let Phase::Keeping(replica, _) = &self.phase else { return Vec::new() };
+        let votes = base.counts_on(replica.copy());
+        let others =
+            self.others.iter().filter(|(node, _)| **node != base.leader && !planted!(LearnerAwaited));
+        let is_learner = |node: &EntityId| base.voters.iter().all(|voter| voter.node != *node);
+        others
+            .filter(|(node, it)| it.standing.hangs || votes && is_learner(node))
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Puts a hole in the place of damaged records, so that it can take those behind them. Whether it did.
@@ -218,8 +229,7 @@ impl Replicated {
             return self.pull(node, Need::Base, from, base.at.position);
         }
         // A voter does not wait: the log may stand until it has answered.
-        let votes = |members: &Members| members.voters().any(|voter| voter.replica == replica.copy());
-        let has_time = matches!(&base.frame.say, Say::Base { members, .. } if !votes(members));
+        let has_time = !base.counts_on(replica.copy());
         let awaits_archive = has_time && matches!(self.archive, Some((_, 1..)));
         // The leader is waited for as long as it leads. Others count as heard, too, while this node is cut off for less than its `silence`.
         let is_awaited = |(node, it): (&EntityId, &Other)| {

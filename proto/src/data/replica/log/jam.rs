@@ -61,7 +61,7 @@ impl Replicated {
         if !is_full && !self.may_know_less(replica) {
             return Vec::new();
         }
-        let offers = self.trimming.snapshots.offers(replica.last().position, 0);
+        let offers = self.trimming.snapshots.offers(replica.last().position, 0, &[]);
         let ahead = offers.into_iter().filter(|(saved, _)| saved.covers() > replica.committed);
         ahead.flat_map(|(_, holders)| holders).filter(|node| replica.hears(node)).collect()
     }

@@ -532,7 +532,7 @@ mod tests {
         copy.recover(NOW, 7);
         assert_ne!(replica_of(&copy).log, 7);
         assert_eq!(replica_of(&copy).last().position, 9);
-        assert!(copy.trimming.snapshots.offers(12, 9).is_empty());
+        assert!(copy.trimming.snapshots.offers(12, 9, &[]).is_empty());
     }
 
     #[test]

@@ -242,6 +242,7 @@ impl Replicated {
         let (snapshots, gone) = (&self.trimming.snapshots, self.gone());
         snapshots.lacks(gone)
             || snapshots.lacks(self.mending.lost)
+            || snapshots.lacks(self.disk.hole) && !planted!(HoleForgotten)
             || snapshots.is_outdone(self.last_missed())
     }
 
@@ -285,7 +286,8 @@ impl Replicated {
         let base = self.base.as_ref().filter(|base| base.has_searched || self.cannot_search(now, base));
         // A fold takes it that there is no snapshot with lost records unless one is offered.
         let lacks = base.map_or(gone, |base| base.at.position).max(self.mending.lost);
-        let mut offers = self.trimming.snapshots.offers(applied, lacks);
+        let unawaited = base.map(|base| self.unawaited(base)).unwrap_or_default();
+        let mut offers = self.trimming.snapshots.offers(applied, lacks, &unawaited);
         if self.needs_room(now) {
             let useful = self.trimming.snapshots.for_room(applied);
             for (node, saved) in useful.filter(|(node, saved)| self.may_take_ahead(now, node, saved)) {
@@ -355,7 +357,11 @@ impl Replicated {
             }
         }
         let can_fetch = |node: &EntityId| {
-            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
+            // One that waits for a place gets no records, and so takes no snapshot of them.
+            let is_member = replica.members().list.iter().any(|member| member.node == *node);
+            is_member
+                && replica.hears(node)
+                && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
         };
         let waiting = trimming.misses.waiting(&trimming.snapshots);
         let is_missed = waiting.iter().any(can_fetch);
@@ -388,7 +394,7 @@ impl Replicated {
     fn say_what_it_holds(&mut self) {
         let Trimming { snapshots, room, said, open, .. } = &self.trimming;
         let Some(own) = snapshots.own() else { return };
-        let (lacks, gone) = (self.lacks_snapshot(), self.gone());
+        let (lacks, gone) = (self.lacks_snapshot(), self.gone().max(self.disk.hole));
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
             // Who has not said what it holds may have the snapshot.
             let lacks = lacks || !snapshots.has_heard(node) && own.iter().any(|saved| saved.needs(gone));
