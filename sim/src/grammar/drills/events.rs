@@ -179,3 +179,30 @@ pub(super) fn doubted(crew: &mut Crew) -> Outcome {
     publish(crew, 3, &channel, 4..6)?;
     come(crew, 0..6)
 }
+
+/// Workers elsewhere keep up, so a lender has nothing left by the time that it has to stop. Its own ones get no job until it is back.
+pub(super) fn withdrawn(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let leader = crew.case([1, 2]);
+    crew.elects(leader)?;
+    let (channel, mesh) = (open(crew, 1, MANY)?, crew.mesh(1)?);
+    let joins = |mesh: Mesh| async move { mesh.subscribe(CHANNEL).group("workers").prefetch(1).await };
+    let mut jobs = crew.does(1, "jobs: a worker joins", joins(mesh.clone()))?;
+    crew.world.run_for(WATCH / 4)?;
+    publish(crew, 1, &channel, 0..10)?;
+    let (first, mut jobs) =
+        crew.on(1, "jobs: a worker gets one", async move { (jobs.next().await, jobs) })?;
+    let _other = open(crew, 2, MANY)?;
+    crew.cuts(1, true);
+    crew.world.run_for(2 * WATCH)?;
+    let old = crew.begins(1, async move {
+        drop(first);
+        jobs.next().await.map(|job| job.bytes.to_vec())
+    });
+    let new =
+        crew.begins(1, async move { joins(mesh).await.ok()?.next().await.map(|job| job.bytes.to_vec()) });
+    let calls = [old, new];
+    crew.wait("done: a member that has been cut off for long hands out no job", WATCH, &calls)?;
+    crew.cuts(1, false);
+    calls.iter().try_for_each(|call| crew.ends("healed: a worker gets a job again", call).map(drop))
+}

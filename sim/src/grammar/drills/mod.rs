@@ -13,6 +13,7 @@ mod events;
 mod founding;
 mod latest;
 mod leaders;
+mod limits;
 mod outdated;
 mod remains;
 mod returns;
@@ -154,17 +155,20 @@ const ALL: &[(&str, Drill)] = &[
     ("several callers at each member ask for the latest", latest::shared),
     ("a voter has missed records, and the only snapshot of a state does not come", trimmed::out_of_reach),
     ("a new voter has got past a lost record, and lacks the snapshot with it", damage::behind_hole),
+    ("a member that has missed records never catches up", limits::lent),
+    ("jobs are left at a lender that is cut off", events::withdrawn),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
 const LEAPT: &str = "a member with a watch has missed records";
+const LENT: &str = "a leader keeps many MiB for a member";
 
 /// So many seeds have each case of each drill: none has more than two.
 pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
 
 /// Marks that a campaign must reach.
 pub(super) fn required() -> impl Iterator<Item = &'static str> {
-    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT])
+    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT, LENT])
 }
 
 /// That of the drill whose turn it is. Each has two in a row, so a new one at the end of the list moves no other.

@@ -7,6 +7,7 @@ pub(super) const CHANGES: &str = "the voters are to change";
 pub(super) const REFUSED: &str = "a condition did not hold";
 pub(super) const UNSURE: &str = "a receipt is unsure";
 pub(super) const IN_DOUBT: &str = "a record may be among those that its copy has missed";
+pub(super) const UNFLUSHED: &str = "a receipt for no records waits for one that is unsure";
 pub(super) const TRIMMED: &str = "a reader is told that records were removed";
 pub(super) const DAMAGED: &str = "a damaged copy is opened";
 pub(super) const REPEATED: &str = "an append is repeated at another member";
@@ -65,7 +66,7 @@ pub const REQUIRED: &[&str] =
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
     FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED, RUINED, HOLED,
-    EARLY, PAGED, STUMBLED, UNUSED, WITHDRAWN, BARRED, INHERITED, IMAGINED, UNDECIDED, DISCARDED,
+    EARLY, PAGED, STUMBLED, UNUSED, WITHDRAWN, BARRED, INHERITED, IMAGINED, UNDECIDED, DISCARDED, UNFLUSHED,
 ];
 /// Those that faults wait for.
 pub(super) const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

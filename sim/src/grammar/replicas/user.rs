@@ -30,7 +30,7 @@ use super::errands::Stage;
 use super::lists::Lists;
 use super::marks::{
     ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, IN_DOUBT, LEADS, PREFERRED, RECOVERED, REFUSED,
-    RELIEVED, REPEATED, RESTORED, TRIMMED, UNSURE,
+    RELIEVED, REPEATED, RESTORED, TRIMMED, UNFLUSHED, UNSURE,
 };
 use super::trial::hand_over;
 use super::truth::{Answer, Life, Named, Phase, Truth, sum};
@@ -665,6 +665,7 @@ impl User {
                 rt::sleep(LOOK).await;
             }
             let (began, mut receipts) = (self.truth.now(), Vec::new());
+            let mut flush = None;
             for _ in 0..magnitude(&mut rng, self.work.calls) {
                 let after = rng.chance(300_000).then(|| self.last(&log, &mut rng));
                 let count = if after.is_none() && rng.chance(100_000) { rng.range(2, 4) } else { 1 };
@@ -676,6 +677,8 @@ impl User {
                     Some(last) => log.append_if(last, &bodies[0])?,
                     None => log.append_all(&bodies)?,
                 };
+                // At once, so it waits for that record.
+                flush = Some(log.append_all::<&[u8]>(&[])?);
                 // Nobody looks at the receipt before this one.
                 if rng.chance(100_000) {
                     receipts.pop();
@@ -685,9 +688,11 @@ impl User {
                     rt::sleep(ms(rng.below(5))).await;
                 }
             }
+            let mut newest = Ok(0);
             for (call, records, after, receipt) in receipts {
                 let record = records[0];
-                match receipt.await {
+                newest = receipt.await;
+                match newest.clone() {
                     Ok(position) => self.confirms(&log, call, &records, position),
                     Err(LogError::Refused(Refused::Changed(last))) => {
                         if after.is_none_or(|after| after >= last) {
@@ -706,6 +711,9 @@ impl User {
                         self.truth.of(self.node, |it| it.unread.extend(records));
                     }
                 }
+            }
+            if let Some(flush) = flush {
+                self.flushes(&log, &newest, flush.await)?;
             }
             self.truth.of(self.node, |it| it.served = began);
             if self.work.repeats && self.truth.is(Phase::Errands) {
@@ -733,6 +741,28 @@ impl User {
         }
         self.truth.of(self.node, |it| it.is_done = true);
         pending().await
+    }
+
+    /// A receipt for no records has waited for the `newest` one, and perhaps for earlier ones.
+    fn flushes(
+        &self,
+        log: &ReplicatedLog,
+        newest: &Result<u64, LogError>,
+        said: Result<u64, LogError>,
+    ) -> Ended {
+        sometimes!(UNFLUSHED, *newest == Err(LogError::Unsure));
+        let is_right = match (newest, &said) {
+            (_, Err(error)) if !is_in_doubt(log, error) => return Err(error.clone().into()),
+            (Ok(position), Ok(last)) => position <= last,
+            (Err(LogError::Unsure), Ok(_)) => false,
+            _ => true,
+        };
+        if !is_right {
+            self.judge(Err(format!(
+                "flushed: a receipt says {newest:?}, and one that has waited for it {said:?}"
+            )));
+        }
+        Ok(())
     }
 
     /// A receipt has failed. Closing is a reason for that only when its time is over.
