@@ -34,7 +34,7 @@ pub struct Limits {
     pub jobs: Option<u64>,
     /// It stops when so many have failed,
     pub failures: Option<u64>,
-    /// or after so long by the wall clock.
+    /// and begins no plan after so long by the wall clock. Those under way are lived to their end: one may hang.
     pub time: Option<Duration>,
 }
 
@@ -44,18 +44,21 @@ enum News {
     Ended(usize, Result<u64, Failure>, Marks),
 }
 
-/// Lives so many plans in their order, on so many threads. A run is the same on any of them.
+/// Lives so many plans in their order, on so many threads, until the time `is_over`. A run is the same on any of them.
 fn live_all(
     count: usize,
     plan: impl Fn(usize) -> Plan + Send + Sync + 'static,
     jobs: usize,
+    is_over: impl Fn() -> bool + Copy + Send + 'static,
 ) -> Result<Receiver<News>, String> {
     let (sender, receiver) = channel();
     let queue = Arc::new((plan, AtomicUsize::new(0)));
     for _ in 0..jobs.min(count) {
         let (sender, queue) = (sender.clone(), queue.clone());
         let work = move || {
-            while let Some(at) = Some(queue.1.fetch_add(1, Ordering::Relaxed)).filter(|at| *at < count) {
+            while let Some(at) =
+                Some(queue.1.fetch_add(1, Ordering::Relaxed)).filter(|at| *at < count && !is_over())
+            {
                 let plan = queue.0(at);
                 let Ok(()) = sender.send(News::Began(at, plan.clone())) else { return };
                 _ = sender.send(News::Ended(at, live(&plan), marks::take()));
@@ -87,12 +90,12 @@ pub fn search(
     // The wall clock only measures the simulator; nothing in the world sees it.
     #[allow(clippy::disallowed_methods)]
     let begin = std::time::Instant::now();
-    let news = live_all(count, plan, jobs)?;
+    let is_over = move || time.is_some_and(|time| begin.elapsed() >= time);
+    let news = live_all(count, plan, jobs, is_over)?;
     let (mut found, mut under_way) = (Found::default(), BTreeMap::new());
     let (mut tried, mut told) = (0, Duration::ZERO);
-    let end = time.unwrap_or(Duration::MAX);
-    while tried < count && begin.elapsed() < end {
-        match news.recv_timeout((told + PROGRESS).min(end).saturating_sub(begin.elapsed())) {
+    while tried < count {
+        match news.recv_timeout((told + PROGRESS).saturating_sub(begin.elapsed())) {
             Ok(News::Began(at, plan)) => _ = under_way.insert(at, (plan, begin.elapsed())),
             Ok(News::Ended(at, outcome, marks)) => {
                 let (plan, _) = under_way.remove(&at).expect("its thread has said that it begins");
@@ -109,6 +112,7 @@ pub fn search(
                 }
             }
             Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) if is_over() && under_way.is_empty() => break,
             Err(RecvTimeoutError::Disconnected) => return Err("the threads of the search have ended".into()),
         }
         if begin.elapsed() >= told + PROGRESS {
