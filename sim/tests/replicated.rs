@@ -591,3 +591,24 @@ fn a_restore_that_was_given_up_can_be_repeated_beside_a_reader() {
     all.world.partition(&[2], &[0, 1], false);
     all.on(2, log.restore()).expect("it goes on with that copy");
 }
+
+#[test]
+fn a_reader_does_not_open_a_backup_whose_restore_has_ended_early() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    all.append(2);
+    all.crash(2);
+    all.start(2);
+    let (log, disk) = (all.node(2).log("orders"), all.world.disk(2, "node/net-logs/orders"));
+    disk.stall();
+    let first = log.clone().restore();
+    let given_up = all.begin(2, async { rt::timeout(Duration::from_secs(2), first).await });
+    all.run_for(Duration::from_secs(1));
+    let reader = all.begin(2, log.clone().nearby());
+    assert!(all.end(&given_up).is_err());
+    disk.go_on();
+    assert!(all.end(&reader).is_err_and(|why| why.to_string().contains("`restore`")));
+    let restored = all.on(2, log.clone().restore()).expect("it can be repeated");
+    all.on(2, async move { restored.close().await });
+    all.on(2, log.nearby()).expect("it is a copy as any other");
+}

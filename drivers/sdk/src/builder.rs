@@ -510,6 +510,7 @@ impl MeshBuilder {
             replicas: Offers::new(port.clone(), What::Replicas, &sight),
             logs: Mutex::default(),
             opening: Mutex::default(),
+            unrestored: Mutex::default(),
             operated: OnceLock::new(),
             witness: OnceLock::new(),
             founders: Mutex::default(),

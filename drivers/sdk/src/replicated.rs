@@ -21,7 +21,7 @@ pub(crate) mod witness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::ops::Deref;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
@@ -163,7 +163,8 @@ impl ReplicatedLogBuilder {
     /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
     /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again, unless a [reader](Self::nearby) has asked
     /// for it meanwhile: then the same call with the same settings goes on with that copy, as does [`Self::restore`] or [`Self::recover`]
-    /// after itself, and any other one fails until the reader has dropped it. It fails with
+    /// after itself, and any other one fails until the reader has dropped it. If the files were not open yet, that reader opens them
+    /// as a learner. It fails with
     /// [`LogError::Another`] if after 10 s it has no majority, and a member has another log, as one does that was [recovered](Self::recover).
     ///
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
@@ -191,12 +192,18 @@ impl ReplicatedLogBuilder {
     /// calls [`Self::open`] first: that fails while there is a learner.
     ///
     /// `Ok`: as for [`Self::open`], but a copy that is open and has records, all that it ever showed, is given at once, also if it is cut off.
-    /// It founds no log, and waits while there is none, or while 16 other members are connected. Dropping the future has no effect on other readers.
+    /// It founds no log, and waits while there is none, or while 16 other members are connected. It opens no folder whose last
+    /// [`Self::restore`] or [`Self::recover`] on this node has failed or was given up, and fails with [`LogError::Open`] then. Dropping the future has no effect on other readers.
     pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
         let log = match open_copy(&self.mesh, &self.name) {
             Some(log) if log.last() > 0 && log.group.has_all_it_showed() => return Ok(log),
             Some(log) => log,
+            // It would open a backup with the vote that this once had.
+            None if unrestored(&self.mesh).contains(&self.name) => {
+                let why = "its `restore` or `recover` has failed, or was given up: call that again first, or `open` if the folder is no backup";
+                return Err(refused(&self.name, why.into()));
+            }
             None => {
                 let opening = self.joining();
                 self.learner().begin(opening).await?
@@ -219,27 +226,36 @@ impl ReplicatedLogBuilder {
     /// Other copies belong to the old log, and are refused until their folders are moved away. Then [`ReplicatedLog::members`] lets them vote.
     pub async fn recover(self) -> Result<ReplicatedLog, LogError> {
         tracing::warn!(log = %self.name, "a replicated log goes on from this copy alone");
-        let log = self.open_as(Opening::Recover).await?;
-        if let Some(shelf) = log.shelf() {
-            shelf.affirms(Ask::Flush).await;
-        }
-        Ok(log)
+        self.open_as(Opening::Recover).await
     }
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
         let attempt = (opening.clone(), self.settings.clone());
+        let (name, is_recovery) = (self.name.clone(), opening == Opening::Recover);
+        match opening {
+            Opening::Join(_) => unrestored(&self.mesh).remove(&name),
+            Opening::Restore | Opening::Recover => unrestored(&self.mesh).insert(name.clone()),
+        };
         let log = match self.given_up(&attempt) {
             Some(log) => log,
             None => self.begin(opening).await?,
         };
-        let mut opener = log.shelf().ok_or(LogError::Closed)?.opener.lock_arc().await;
+        let shelf = log.shelf().ok_or(LogError::Closed)?;
+        let mut opener = shelf.opener.lock_arc().await;
         *opener = Some(attempt);
         drop(turn);
         let led = log.led().await;
-        *opener = None;
-        if let Err(LogError::Another { .. }) = led {
-            log.close().await;
+        match led {
+            Ok(()) => {
+                if is_recovery {
+                    shelf.affirms(Ask::Flush).await;
+                }
+                unrestored(&log.mesh).remove(&name);
+                *opener = None;
+            }
+            Err(LogError::Another { .. }) => log.close().await,
+            Err(_) => {}
         }
         led.map(|()| log)
     }
@@ -269,7 +285,7 @@ impl ReplicatedLogBuilder {
         let Settings { voters, keeping, silence, timeouts, near, is_learner, is_on_trial, dead, .. } =
             settings;
         let node = &mesh.inner;
-        let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
+        let refuse = |why: String| refused(&name, why);
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
             let len = name.len();
             return Err(refuse(format!(
@@ -341,6 +357,14 @@ fn in_the_way(status: &Status, has_records: bool) -> Option<EntityId> {
         .iter()
         .copied()
         .find(|node| !gets_on && is_member(node) || !has_records && is_awaited(node))
+}
+
+fn refused(name: &str, why: String) -> LogError {
+    LogError::Open { folder: format!("the mesh as `{name}`"), why }
+}
+
+fn unrestored(mesh: &Mesh) -> MutexGuard<'_, BTreeSet<String>> {
+    mesh.inner.unrestored.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn check_count(count: usize) -> Result<(), LogError> {
