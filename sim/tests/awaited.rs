@@ -81,8 +81,20 @@ fn confirms_soon(all: &mut Machines) {
     assert!(matches!(*receipt.lock().unwrap(), Some(Ok(_))), "two sound voters of three stand");
 }
 
-#[test]
-fn at_a_hole_a_new_member_waits_for_voters_that_have_come_after_the_lost_record() {
+/// A follower does while 2 MB are appended.
+fn stays_small(all: &mut Machines) {
+    for _ in 0..25 {
+        fill(all, 10);
+        all.run_for(200 * MS);
+        let disk = all.world.disk(1, RECORDS);
+        let size: usize = disk.names().iter().filter_map(|file| disk.content(file)).map(|it| it.len()).sum();
+        assert!(size < 4 * KEEP as usize, "{size}");
+    }
+}
+
+/// The leader has lost a record, and has had no room for snapshots. The other voters have come after that record, and have a state with it, which is
+/// on its way to machine 3.
+fn at_a_hole() -> Machines {
     let mut all = Machines::new(&[""; 4]);
     all.open([0], |log| log.voters([id(0)]));
     // So that the new member has heard all voters long before it comes to the hole.
@@ -110,8 +122,23 @@ fn at_a_hole_a_new_member_waits_for_voters_that_have_come_after_the_lost_record(
     [(1, 0), (1, 3), (2, 0), (2, 3)].into_iter().for_each(|(from, to)| thin(&mut all, from, to));
     all.world.link(0, 3).config.rate = Some(1_000_000);
     all.open([3], |log| log.existing());
+    all.run_for(secs(20));
+    all
+}
+
+#[test]
+fn a_leader_that_has_sent_a_hole_says_that_it_lacks_the_state() {
+    assert!(at_a_hole().status(0).without_snapshot.contains(&id(0)));
+}
+
+#[test]
+fn at_a_hole_a_new_member_waits_for_later_voters_also_while_they_are_silent() {
+    let mut all = at_a_hole();
     let log = all.log(0);
     let changed = all.begin(0, async move { log.members([id(3)]).await });
+    all.world.partition(&[3], &[1, 2], true);
+    all.run_for(secs(5));
+    all.world.partition(&[3], &[1, 2], false);
     all.world.eventually(secs(600), "the voters change", |_| changed.lock().unwrap().is_some()).unwrap();
     all.end(&changed).unwrap();
     (0..3).for_each(|host| all.crash(host));
@@ -169,11 +196,43 @@ fn no_snapshots_are_held_back_for_a_reader_that_waits_for_a_place() {
     let _state = compute::<Tally<false>>(&mut all, 0);
     all.begin(16, all.node(16).log("orders").keep(KEEP).nearby());
     all.run_for(secs(5));
-    for _ in 0..25 {
-        fill(&mut all, 10);
-        all.run_for(200 * MS);
-        let disk = all.world.disk(1, RECORDS);
-        let size: usize = disk.names().iter().filter_map(|file| disk.content(file)).map(|it| it.len()).sum();
-        assert!(size < 4 * KEEP as usize, "{size}");
-    }
+    stays_small(&mut all);
+}
+
+/// A new fold is opened on the one member that still has all records. The others do not get its snapshot soon.
+fn open_late(all: &mut Machines, holder: u32) {
+    (0..all.world.len() as u32).filter(|it| *it != holder).for_each(|to| thin(all, holder, to));
+    let log = all.log(holder);
+    std::mem::forget(all.begin(holder, async move { log.fold::<Heavy>().await }));
+    all.run_for(secs(5));
+}
+
+#[test]
+fn a_voter_does_not_wait_for_the_snapshot_of_one_that_is_silent() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0, 2], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([1], |log| log.voters([0, 1, 2].map(id)).keep(4 << 20));
+    elect(&mut all, 0);
+    fill(&mut all, 60);
+    all.world.disk(2, RECORDS).stall();
+    fill(&mut all, 100);
+    open_late(&mut all, 1);
+    all.world.partition(&[1], &[0, 2], true);
+    all.world.disk(2, RECORDS).go_on();
+    confirms_soon(&mut all);
+}
+
+#[test]
+fn no_snapshots_are_held_back_for_a_reader_that_has_lost_its_place_while_it_caught_up() {
+    let mut all = found(12, 17);
+    let _state = compute::<Tally<false>>(&mut all, 0);
+    fill(&mut all, 60);
+    all.run_for(secs(2));
+    all.world.disk(15, SNAPSHOTS).worsen(1, &DiskFault::Slow(secs(3)));
+    all.begin(15, all.node(15).log("orders").keep(KEEP).nearby());
+    all.run_for(secs(3));
+    all.open([16], |log| log.existing().keep(KEEP));
+    members(&mut all, 0, &[0, 1, 16]);
+    all.run_for(secs(40));
+    stays_small(&mut all);
 }

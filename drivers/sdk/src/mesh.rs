@@ -72,7 +72,7 @@ pub(crate) struct Inner {
     pub(crate) logs: Mutex<Vec<WeakLog>>,
     /// By name: held by whoever looks for one of those, or opens it. So readers find the copy that is being opened.
     pub(crate) opening: Mutex<BTreeMap<String, std::sync::Weak<async_lock::Mutex<()>>>>,
-    /// The names whose copies were last to be restored or recovered, and are not yet. Their folders may be backups.
+    /// The names whose copies were to be restored or recovered, and have not been opened since. Their folders may be backups.
     pub(crate) unrestored: Mutex<BTreeSet<String>>,
     /// Answers operators about them, once there is one.
     pub(crate) operated: OnceLock<[Served; 2]>,

@@ -130,7 +130,7 @@ impl ReplicatedLogBuilder {
     }
 
     /// This node has a copy for its own readers, and may append, but gets no vote unless it is named for one: however far away or short-lived
-    /// it is, no other member waits for it. It founds no log.
+    /// it is, no record waits for it. It founds no log.
     pub fn learner(mut self) -> Self {
         self.settings.is_learner = true;
         self
@@ -192,8 +192,8 @@ impl ReplicatedLogBuilder {
     /// calls [`Self::open`] first: that fails while there is a learner.
     ///
     /// `Ok`: as for [`Self::open`], but a copy that is open and has records, all that it ever showed, is given at once, also if it is cut off.
-    /// It founds no log, and waits while there is none, or while 16 other members are connected. It opens no folder whose last
-    /// [`Self::restore`] or [`Self::recover`] on this node has failed or was given up, and fails with [`LogError::Open`] then. Dropping the future has no effect on other readers.
+    /// It founds no log, and waits while there is none, or while 16 other members are connected. After a [`Self::restore`] or [`Self::recover`] on this
+    /// node has failed or was given up, it opens no folder, and fails with [`LogError::Open`], until one of those or [`Self::open`] has said `Ok`. Dropping the future has no effect on other readers.
     pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
         let log = match open_copy(&self.mesh, &self.name) {
@@ -233,10 +233,9 @@ impl ReplicatedLogBuilder {
         let turn = self.turn().await;
         let attempt = (opening.clone(), self.settings.clone());
         let (name, is_recovery) = (self.name.clone(), opening == Opening::Recover);
-        match opening {
-            Opening::Join(_) => unrestored(&self.mesh).remove(&name),
-            Opening::Restore | Opening::Recover => unrestored(&self.mesh).insert(name.clone()),
-        };
+        if !matches!(opening, Opening::Join(_)) {
+            unrestored(&self.mesh).insert(name.clone());
+        }
         let log = match self.given_up(&attempt) {
             Some(log) => log,
             None => self.begin(opening).await?,

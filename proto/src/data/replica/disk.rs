@@ -146,7 +146,7 @@ pub(super) struct Disk {
     /// Positions between two records for readers, applied since it was opened; and those before the very first one, on which a state may have
     /// begun without a snapshot. Only where a file ends: there the log may come to begin.
     hidden: Vec<Range<u64>>,
-    /// Where the newest hole ends that is applied; 0 if it has had none.
+    /// Where the newest hole ends that it has applied, or sent as the leader; 0 if there was none.
     pub hole: u64,
 }
 

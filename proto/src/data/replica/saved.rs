@@ -84,6 +84,14 @@ pub(super) fn narrow(offers: &mut Offers, leader: &EntityId, position: u64) {
     offers.retain(|saved, from| saved.covers() == 0 || from.contains(leader) || !lent.contains(&saved.name));
 }
 
+/// Leaves out the snapshots that only the `unawaited` hold, of each fold of which somebody else offers one: a copy waits for that.
+pub(super) fn put_last(offers: &mut Offers, unawaited: &[EntityId]) {
+    let is_awaited = |from: &[EntityId]| from.iter().any(|node| !unawaited.contains(node));
+    let awaited = offers.iter().filter(|(saved, from)| saved.covers() > 0 && is_awaited(from));
+    let awaited: BTreeSet<String> = awaited.map(|(saved, _)| saved.name.clone()).collect();
+    offers.retain(|saved, from| saved.covers() == 0 || is_awaited(from) || !awaited.contains(&saved.name));
+}
+
 /// Leaves out the snapshots that have `stalled`, for as long as another one of their fold is offered that has not, and that reaches this
 /// position if they do. Without such a one they are tried again.
 pub(super) fn pass_over(offers: &mut Offers, stalled: &mut BTreeSet<Saved>, position: u64) {
@@ -252,6 +260,14 @@ impl Snapshots {
     /// Whether this copy needs the snapshot of another member to do without the records up to `gone`.
     pub fn lacks(&self, gone: u64) -> bool {
         self.compared.uncovered.iter().any(|positions| positions.contains(&gone))
+    }
+
+    /// The same for some of the records up to this position: it may not know which.
+    pub fn may_lack(&self, position: u64) -> bool {
+        self.compared
+            .uncovered
+            .iter()
+            .any(|positions| !positions.is_empty() && *positions.start() <= position)
     }
 
     /// Whether another member has a fold, which this copy has not as it does without the record at this position. Nobody may have made a snapshot.
@@ -557,6 +573,33 @@ mod tests {
         let mut offers = updated.offers(3, 6, learner);
         narrow(&mut offers, &NODES[1], 6);
         assert!(offers.keys().eq([&blob(8, 1)]));
+    }
+
+    /// For all that three copies can hold, of two programs.
+    #[test]
+    fn a_copy_that_waits_for_a_snapshot_fetches_one_of_a_member_that_it_awaits() {
+        const BASE: u64 = 6;
+        let blobs =
+            [3, 5, 6, 9].into_iter().flat_map(|through| [1, 2].map(|rank| [blob(through, rank)].into()));
+        let lists: Vec<Vec<Saved>> = blobs.chain([[].into(), [saved(0, Form::Needed)].into()]).collect();
+        let (leader, learner) = (&NODES[1], &NODES[2..]);
+        for (own, leaders) in lists.iter().flat_map(|own| lists.iter().map(move |its| (own, its))) {
+            for learners in &lists {
+                let all = known(own, &[leaders, learners]);
+                let mut offers = all.offers(0, BASE, learner);
+                put_last(&mut offers, learner);
+                narrow(&mut offers, leader, BASE);
+                let comes = offers.values().next_back().is_some_and(|from| from.contains(leader));
+                assert!(comes || all.cover(BASE, leader, learner), "{own:?}, {leaders:?}, {learners:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_snapshot_between_two_holes_is_lacking() {
+        let behind = known(&[blob(3, 1)], &[&[blob(8, 1)]]);
+        assert_eq!([3, 4, 20].map(|hole| behind.may_lack(hole)), [false, true, true]);
+        assert!(!known(&[], &[&[saved(0, Form::Needed)]]).may_lack(20), "nobody has one");
     }
 
     #[test]

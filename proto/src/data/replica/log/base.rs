@@ -159,18 +159,18 @@ impl Replicated {
         false
     }
 
-    /// The members whose snapshots it fetches only behind the base, as if they were away: those whose disks hang; and if this copy votes, so
-    /// that the log may stand meanwhile, those that do not.
+    /// The members whose snapshots it does not wait for, as if they were away. The log may stand while a voter waits, so that awaits only the
+    /// leader, and the voters that answer. Any other copy awaits all: it would get its vote without that state.
     pub(super) fn unawaited(&self, base: &Base) -> Vec<EntityId> {
         let Phase::Keeping(replica, _) = &self.phase else { return Vec::new() };
-        let votes = base.counts_on(replica.copy());
-        let others =
-            self.others.iter().filter(|(node, _)| **node != base.leader && !planted!(LearnerAwaited));
-        let is_learner = |node: &EntityId| base.voters.iter().all(|voter| voter.node != *node);
-        others
-            .filter(|(node, it)| it.standing.hangs || votes && is_learner(node))
-            .map(|(node, _)| *node)
-            .collect()
+        if !base.counts_on(replica.copy()) || planted!(LearnerAwaited) {
+            return Vec::new();
+        }
+        let is_awaited = |node: &EntityId, other: &Other| {
+            let answers = replica.hears(node) && !other.standing.hangs;
+            *node == base.leader || answers && base.voters.iter().any(|voter| voter.node == *node)
+        };
+        self.others.iter().filter(|(node, other)| !is_awaited(node, other)).map(|(node, _)| *node).collect()
     }
 
     /// Puts a hole in the place of damaged records, so that it can take those behind them. Whether it did.

@@ -113,6 +113,8 @@ impl Replicated {
                 && run.is_hole()
                 && let Some(new) = self.hole(from..from + u64::from(run.len()))
             {
+                // This copy does without those records, too.
+                self.disk.hole = self.disk.hole.max(from + u64::from(new.len()) - 1);
                 *run = new;
             }
             self.raft(now, In::Read { to, term, from, runs });

@@ -8,9 +8,9 @@ use super::{Base, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::replica::disk::FOLDS;
 use crate::replica::message::Message;
-use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
+use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over, put_last};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
-use crate::replica::{In, Place, Replica};
+use crate::replica::{In, Members, Place, Replica};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
@@ -242,7 +242,7 @@ impl Replicated {
         let (snapshots, gone) = (&self.trimming.snapshots, self.gone());
         snapshots.lacks(gone)
             || snapshots.lacks(self.mending.lost)
-            || snapshots.lacks(self.disk.hole) && !planted!(HoleForgotten)
+            || snapshots.may_lack(self.disk.hole) && !planted!(HoleForgotten)
             || snapshots.is_outdone(self.last_missed())
     }
 
@@ -299,6 +299,7 @@ impl Replicated {
         }
         pass_over(&mut offers, &mut self.trimming.stalled, lacks);
         if let Some(base) = base {
+            put_last(&mut offers, &unawaited);
             narrow(&mut offers, &base.leader, base.at.position);
         }
         if offers != self.trimming.offers {
@@ -346,25 +347,24 @@ impl Replicated {
         };
         // Behind which position those members need the records.
         let mut needed: Option<u64> = None;
+        let can_fetch = |node: &EntityId, room: Room| {
+            // One that waits for a place gets no records, and so takes no snapshot of them.
+            let Members { list, aim, .. } = replica.members();
+            let is_member = list.iter().any(|it| it.node == *node) || aim.iter().any(|(it, _)| it == node);
+            is_member && replica.hears(node) && room == Room::Enough
+        };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up)
                 || other.feed.awaits_hole()
                 || planted!(LendsForEver);
-            let can_catch_up = replica.hears(node) && other.room == Room::Enough;
-            if other.feed.is_behind && replica.is_leader() && can_catch_up {
+            if other.feed.is_behind && replica.is_leader() && can_fetch(node, other.room) {
                 let had = replica.lead.matched(node).unwrap_or(0).max(gone);
                 needed = Some(had.min(needed.unwrap_or(u64::MAX)));
             }
         }
-        let can_fetch = |node: &EntityId| {
-            // One that waits for a place gets no records, and so takes no snapshot of them.
-            let is_member = replica.members().list.iter().any(|member| member.node == *node);
-            is_member
-                && replica.hears(node)
-                && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
-        };
         let waiting = trimming.misses.waiting(&trimming.snapshots);
-        let is_missed = waiting.iter().any(can_fetch);
+        let is_missed =
+            waiting.iter().any(|node| self.others.get(node).is_some_and(|it| can_fetch(node, it.room)));
         let applied = self.disk.summary.applied;
         let rests = trimming.rests.filter(|(last, _)| *last == applied).unwrap_or((applied, now + REST));
         trimming.rests = (!waiting.is_empty()).then_some(rests);
