@@ -2,7 +2,7 @@
 
 use net_sdk::call::Cause;
 use net_sdk::log::{LogError, ReplicaFailure, Stall};
-use net_sdk::{CallError, RemoteLog};
+use net_sdk::{CallError, RemoteLog, rt};
 
 use super::crew::{
     ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
@@ -341,4 +341,48 @@ pub(super) fn folder_returned(crew: &mut Crew) -> Outcome {
     crew.shows(1, "healed: it votes again", PATIENCE, &|it| it.votes_heard() == 3)?;
     let sent = crew.world.stats_between(1, 3).bytes - before;
     crew.holds(&format!("renewed: it gets only what it lacks, and was sent {sent} bytes"), sent < 1 << 20)
+}
+
+/// A crash has left its newest file empty, and the older ones are lost. It is filled again, and votes.
+pub(super) fn empty_file(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.floods(1)?;
+    crew.stops(3)?;
+    let newest = crew.files(3, RECORDS, "0").pop().unwrap_or_default();
+    crew.removes(3, RECORDS, "0");
+    crew.folder(3, RECORDS).put(&newest, &[]);
+    crew.open(&[3])?;
+    crew.names(&VOTERS)?;
+    let other = crew.case([1, 2]);
+    crew.kills(other);
+    crew.appends(3, Kind::Plain, 0).map(drop)
+}
+
+/// That is given up while the files are read, or later; and a reader has asked meanwhile. The backup never votes, and the call can be repeated.
+pub(super) fn restore_given_up(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.closes(3)?;
+    crew.copies(RECORDS, 3, DESK);
+    crew.open(&[3])?;
+    crew.cuts(2, true);
+    crew.appends(3, Kind::Plain, 0)?;
+    [1, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.cuts(2, false);
+    crew.copies(RECORDS, DESK, 3);
+    let log = crew.builder(3)?;
+    if crew.case([true, false]) {
+        crew.folder(3, RECORDS).stall();
+    }
+    let first = log.clone().restore();
+    let given_up = crew.has_begun(3, async { rt::timeout(WATCH, first).await.map(drop) })?;
+    let _reader = crew.has_begun(3, log.clone().nearby())?;
+    crew.ends("error: a machine runs", &given_up).map(drop)?;
+    crew.folder(3, RECORDS).go_on();
+    let again = [crew.begins(3, log.restore())];
+    crew.wait("renewed: a backup makes no majority", 3 * WATCH, &again)?;
+    crew.open(&[1])?;
+    crew.have_opened(&[3], &again)?;
+    crew.latest(2)?;
+    crew.has_all(2)
 }

@@ -316,3 +316,26 @@ pub(super) fn behind_hole(crew: &mut Crew) -> Outcome {
     crew.compute(&[SPARE], OLD)?;
     crew.agree(&[SPARE], &[])
 }
+
+/// Its disk does not say whether they count, so it gives them up, and votes again as a new copy.
+pub(super) fn uncommitted(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    for kind in [Kind::Marked, Kind::Plain, Kind::Plain] {
+        drop(crew.begins_to_append(1, kind.record(0)));
+        crew.world.run_for(WATCH / 20)?;
+    }
+    crew.kills(1);
+    crew.damages(1, &Kind::Marked.record(0))?;
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.cuts(1, false);
+    crew.open(&[1])?;
+    crew.names(&VOTERS)?;
+    let other = crew.case([2, 3]);
+    crew.kills(other);
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}

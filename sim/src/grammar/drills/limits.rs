@@ -1,7 +1,7 @@
-//! A member waits for something that does not come. The guide says what that may cost.
+//! What the guide names as a limit is passed while a fault lasts.
 
 use super::LENT;
-use super::crew::{Crew, KEEP, Outcome, RECORDS, WATCH};
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, WATCH};
 use super::tally::{Kind, OLD};
 use crate::grammar::work::ms;
 use crate::sometimes;
@@ -47,4 +47,42 @@ pub(super) fn lent(crew: &mut Crew) -> Outcome {
     sometimes!(LENT, most > MOST / 2);
     crew.folder(3, RECORDS).go_on();
     crew.latest(3).map(drop)
+}
+
+/// With 16 members a newcomer gets only the place of a learner that is away, or of the last one if it is to vote.
+pub(super) fn members(crew: &mut Crew) -> Outcome {
+    const NEW: u32 = 17;
+    crew.found(ALL)?;
+    crew.open_as(&Vec::from_iter(SPARE..NEW), &|log| log.learner())?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let calls = crew.begin_to_open(&[NEW], &|log| log)?;
+    crew.wait("room: a log has 16 members at most", WATCH, &calls)?;
+    if crew.case([true, false]) {
+        crew.closes(SPARE)?;
+    } else {
+        crew.names(&[1, 2, NEW])?;
+    }
+    crew.have_opened(&[NEW], &calls)?;
+    crew.appends(NEW, Kind::Plain, 0)?;
+    crew.shows(1, "room: a log has 16 members", WATCH, &|it| it.members.len() == 16)?;
+    crew.has_all(NEW)
+}
+
+/// They are far smaller than the bytes that may wait, and are counted. Plain records are still taken.
+pub(super) fn conditions(crew: &mut Crew) -> Outcome {
+    const MOST: usize = 32_768;
+    crew.found(ALL)?;
+    let node = crew.case([1, 2]);
+    crew.elects(1)?;
+    crew.cuts(node, true);
+    crew.world.run_for(WATCH)?;
+    let log = crew.log(node);
+    let (taken, is_open) = crew.on(node, "error: a machine runs", async move {
+        let taken = (0..2 * MOST).take_while(|_| log.append_if(0, "").is_ok()).count();
+        (taken, log.append("").is_ok())
+    })?;
+    // A leader has passed the first ones on to itself.
+    let is_limited = (MOST..MOST + 100).contains(&taken);
+    crew.holds(&format!("room: {MOST} conditions may wait, and {taken} do"), is_limited)?;
+    crew.holds("available: plain records are taken behind them", is_open)
 }

@@ -157,6 +157,12 @@ const ALL: &[(&str, Drill)] = &[
     ("a new voter has got past a lost record, and lacks the snapshot with it", damage::behind_hole),
     ("a member that has missed records never catches up", limits::lent),
     ("jobs are left at a lender that is cut off", events::withdrawn),
+    ("an old leader has records on both sides of a base", returns::beyond_base),
+    ("records are damaged that nobody has committed", damage::uncommitted),
+    ("all that is left of a copy is an empty file", copies::empty_file),
+    ("a restore is given up beside a reader", copies::restore_given_up),
+    ("a seventeenth node opens the log", limits::members),
+    ("conditions pile up behind a cut", limits::conditions),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -120,3 +120,30 @@ pub(super) fn across_gap(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// It has written more records behind a cut than the others have come to, so the base lies amid one of its calls. That is in the log once, or not at all.
+pub(super) fn beyond_base(crew: &mut Crew) -> Outcome {
+    const COUNT: usize = 300;
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    let (log, records) = (crew.log(1), vec![Kind::Plain.record(0); COUNT]);
+    let receipt = crew.begins(1, async move { log.append_all(&records)?.await });
+    crew.world.run_for(WATCH)?;
+    crew.trim(&[2, 3])?;
+    let restarts = crew.case([false, true]);
+    if restarts {
+        crew.kills(1);
+    }
+    crew.cuts(1, false);
+    if restarts {
+        crew.install(&[1], OLD)?;
+    } else if let Ok(last) = crew.ends("available: a receipt comes", &receipt)? {
+        crew.records.extend((last + 1 - COUNT as u64..=last).map(|position| (position, Kind::Plain)));
+    }
+    // Nobody else has had them. After `Unsure` they are not submitted again.
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.agree(&VOTERS, &[])
+}
