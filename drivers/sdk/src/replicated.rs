@@ -161,11 +161,12 @@ impl ReplicatedLogBuilder {
     }
 
     /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
-    /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again, unless a [reader](Self::nearby) has asked
-    /// for it meanwhile: then the same call with the same settings goes on with that copy, as does [`Self::restore`] or [`Self::recover`]
-    /// after itself, and any other one fails until the reader has dropped it. If the files were not open yet, that reader opens them
-    /// as a learner. It fails with
+    /// meanwhile: set a [limit](rt::timeout) if you need one. But it fails with
     /// [`LogError::Another`] if after 10 s it has no majority, and a member has another log, as one does that was [recovered](Self::recover).
+    ///
+    /// Dropping the future closes the log again, unless a [reader](Self::nearby) has got that copy meanwhile. Then the same call with the same
+    /// settings goes on with it, and any other one fails until the reader has dropped it. So it is with [`Self::restore`] and [`Self::recover`].
+    /// If `open` is given up before it has the files, a reader that waits opens them as a learner.
     ///
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
     /// [`ReplicatedLog::latest`] waits for them.
@@ -192,8 +193,10 @@ impl ReplicatedLogBuilder {
     /// calls [`Self::open`] first: that fails while there is a learner.
     ///
     /// `Ok`: as for [`Self::open`], but a copy that is open and has records, all that it ever showed, is given at once, also if it is cut off.
-    /// It founds no log, and waits while there is none, or while 16 other members are connected. After a [`Self::restore`] or [`Self::recover`] on this
-    /// node has failed or was given up, it opens no folder, and fails with [`LogError::Open`], until one of those or [`Self::open`] has said `Ok`. Dropping the future has no effect on other readers.
+    /// It founds no log, and waits while there is none, or while 16 other members are connected. Dropping the future has no effect on other readers.
+    ///
+    /// After a [`Self::restore`] or [`Self::recover`] on this node has failed or was given up, the folder may be a backup. So this does not open it,
+    /// and fails with [`LogError::Open`], until one of those calls or [`Self::open`] has said `Ok`.
     pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
         let log = match open_copy(&self.mesh, &self.name) {
