@@ -79,17 +79,20 @@ pub type Offers = BTreeMap<Saved, Vec<EntityId>>;
 
 /// Of each fold of which `leader` has a snapshot through this position, leaves only that one: it stays while it is fetched, and others do not.
 pub(super) fn narrow(offers: &mut Offers, leader: &EntityId, position: u64) {
-    let lent = offers.iter().filter(|(saved, from)| saved.covers() >= position && from.contains(leader));
-    let lent: BTreeSet<String> = lent.map(|(saved, _)| saved.name.clone()).collect();
-    offers.retain(|saved, from| saved.covers() == 0 || from.contains(leader) || !lent.contains(&saved.name));
+    prefer(offers, position, |node| node == leader);
 }
 
 /// Leaves out the snapshots that only the `unawaited` hold, of each fold of which somebody else offers one: a copy waits for that.
 pub(super) fn put_last(offers: &mut Offers, unawaited: &[EntityId]) {
-    let is_awaited = |from: &[EntityId]| from.iter().any(|node| !unawaited.contains(node));
-    let awaited = offers.iter().filter(|(saved, from)| saved.covers() > 0 && is_awaited(from));
-    let awaited: BTreeSet<String> = awaited.map(|(saved, _)| saved.name.clone()).collect();
-    offers.retain(|saved, from| saved.covers() == 0 || is_awaited(from) || !awaited.contains(&saved.name));
+    prefer(offers, 1, |node| !unawaited.contains(node));
+}
+
+/// Of each fold of which such a node has a snapshot through this position, leaves only the snapshots of such nodes.
+fn prefer(offers: &mut Offers, position: u64, is_such: impl Fn(&EntityId) -> bool) {
+    let has_one = |from: &[EntityId]| from.iter().any(&is_such);
+    let found = offers.iter().filter(|(saved, from)| saved.covers() >= position && has_one(from));
+    let found: BTreeSet<String> = found.map(|(saved, _)| saved.name.clone()).collect();
+    offers.retain(|saved, from| saved.covers() == 0 || has_one(from) || !found.contains(&saved.name));
 }
 
 /// Leaves out the snapshots that have `stalled`, for as long as another one of their fold is offered that has not, and that reaches this
