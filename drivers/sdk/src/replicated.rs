@@ -31,7 +31,7 @@ use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
 use crate::log::settings::Settings;
-use crate::log::shelf::Ask;
+use crate::log::shelf::{Ask, Shelf};
 use crate::log::{AppendName, Log, Record, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
@@ -694,7 +694,7 @@ impl ReplicatedLog {
     /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
     ///
-    /// If one of them is then [without a snapshot](Status::without_snapshot) that it needs, this waits until it hears a majority that is not.
+    /// In a log with folds it then waits until this node hears a majority of them that is not [without a snapshot](Status::without_snapshot).
     /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone. It fails as well while
     /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep. In a log that has trimmed, or at a
     /// member without a vote, it waits up to 3 s to hear that from those that are away.
@@ -718,10 +718,16 @@ impl ReplicatedLog {
         ))
     }
 
-    /// Waits until a majority of the voters in this status is known to have the snapshots that it needs, if one lacks some.
+    /// Waits until a majority of the voters in this status is known to have the snapshots that it needs. One that is not heard may lack any.
     async fn until_fetched(&self, before: &Status) -> Result<(), LogError> {
-        let lacks = |now: &Status| before.voters().any(|node| now.without_snapshot.contains(&node));
-        if !lacks(before) && !lacks(&self.status()) || net_proto::planted!(SnapshotUnawaited) {
+        let may_lack = |now: &Status| {
+            !now.folds.is_empty() || before.voters().any(|node| now.without_snapshot.contains(&node))
+        };
+        // Without word from a majority its status names no fold.
+        let holds_any = self.shelf().is_some_and(Shelf::holds_any);
+        if !holds_any && !may_lack(before) && !may_lack(&self.status())
+            || net_proto::planted!(SnapshotUnawaited)
+        {
             return Ok(());
         }
         let is_enough = |now: &Status| {
