@@ -83,6 +83,8 @@ struct Medium {
     stalled: Option<BTreeMap<u64, Waker>>,
     /// Files whose next sync fails.
     doomed: BTreeSet<String>,
+    /// Files of which no read succeeds.
+    unreadable: BTreeSet<String>,
     lacks_handles: bool,
     /// See [`Disk::be_spiteful`].
     is_spiteful: bool,
@@ -199,6 +201,7 @@ impl Disk {
             delay: Duration::ZERO,
             stalled: None,
             doomed: BTreeSet::new(),
+            unreadable: BTreeSet::new(),
             lacks_handles: false,
             is_spiteful: false,
             injured: 0,
@@ -293,6 +296,11 @@ impl Disk {
     /// The next sync of each of these files fails, in the place of those that were named before. Answers which of those are left.
     pub fn fail_syncs(&self, files: BTreeSet<String>) -> BTreeSet<String> {
         std::mem::replace(&mut self.medium().doomed, files)
+    }
+
+    /// Each read of these files fails, as at a bad sector, until another file takes that name. Those that were named before can be read again.
+    pub fn fail_reads(&self, files: BTreeSet<String>) {
+        self.medium().unreadable = files;
     }
 
     /// The power fails. Of what was not synced any part may have reached the medium; the seed picks
@@ -570,6 +578,9 @@ impl Holder {
             }
             StoreOp::Read { file, offset, len } => {
                 check_name(&file)?;
+                if medium.unreadable.contains(&file) {
+                    return Err(StoreError::Io);
+                }
                 let inode = medium.files.get(&file).filter(|_| self.open.contains(&file));
                 let bytes = &inode.ok_or(StoreError::NotFound)?.view;
                 let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
@@ -584,6 +595,7 @@ impl Holder {
                 }
                 let inode = medium.files.remove(&from).ok_or(StoreError::NotFound)?;
                 medium.files.insert(to.clone(), inode);
+                medium.unreadable.remove(&to);
                 self.open.remove(&to);
                 if self.open.remove(&from) {
                     self.open.insert(to);

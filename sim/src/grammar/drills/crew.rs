@@ -76,6 +76,7 @@ pub(super) struct Crew {
     diary: Vec<String>,
     invite: Option<Invite>,
     has_root: bool,
+    relays: bool,
     programs: BTreeMap<u32, Program>,
 }
 
@@ -100,6 +101,7 @@ impl Crew {
             diary,
             invite,
             has_root,
+            relays: true,
             programs,
         }
     }
@@ -279,7 +281,7 @@ impl Crew {
         let mut builder =
             Mesh::builder().bind(default_addr(node)).identity(identity(self.world.seed(), node));
         // Else no checker could read what it sends.
-        builder = builder.config(|config| config.ciphers = Arc::new(Null));
+        builder = builder.config(|config| config.ciphers = Arc::new(Null)).relay(self.relays);
         if let Some(invite) = &self.invite {
             builder = builder.dir("node").join(invite);
         }
@@ -307,7 +309,14 @@ impl Crew {
         self.mesh(DESK).map(drop)
     }
 
-    /// Who gives those. It is no node.
+    /// The same for one in which no node passes on what others have for each other.
+    pub fn does_without_relays(&mut self) -> Outcome {
+        self.kills(DESK);
+        (self.invite, self.relays) = (None, false);
+        self.mesh(DESK).map(drop)
+    }
+
+    /// Who gives grants. It is no node.
     pub fn root(&self) -> Identity {
         identity(self.world.seed(), u32::MAX)
     }
@@ -467,6 +476,12 @@ impl Crew {
     pub fn recovers(&mut self, node: u32) -> Outcome {
         let call = self.builder(node)?.recover();
         self.does(node, "recovered: a copy is", call).map(|log| self.has(node, log))
+    }
+
+    /// The desk has an open copy recovered.
+    pub fn orders_recovery(&mut self, node: u32) -> Outcome {
+        let remote = self.remote(node)?;
+        self.does(DESK, "recovered: an open copy is", async move { remote.recover().await }).map(drop)
     }
 
     pub fn log(&self, node: u32) -> ReplicatedLog {

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use net_proto::bus::mesh::{Hosting, Image};
+use net_proto::bus::mesh::{Hosting, Image, Why};
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::{Channel, ChannelError, Guard, Mesh, Right, rt};
 
-use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, PATIENCE, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::damage::ruin;
 use super::tally::Kind;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -130,8 +131,7 @@ pub(super) fn recovered(crew: &mut Crew) -> Outcome {
     crew.latest(2)?;
     [1, 3].into_iter().for_each(|node| crew.kills(node));
     crew.world.run_for(WATCH)?;
-    let remote = crew.remote(2)?;
-    crew.does(DESK, "recovered: an open copy is", async move { remote.recover().await })?;
+    crew.orders_recovery(2)?;
     crew.holds("recovered: it is another publisher", crew.log(2).publisher() != before)?;
     let channel = open(crew, 2, MANY)?;
     publish(crew, 2, &channel, 6..9)?;
@@ -205,4 +205,55 @@ pub(super) fn withdrawn(crew: &mut Crew) -> Outcome {
     crew.wait("done: a member that has been cut off for long hands out no job", WATCH, &calls)?;
     crew.cuts(1, false);
     calls.iter().try_for_each(|call| crew.ends("healed: a worker gets a job again", call).map(drop))
+}
+
+/// That cannot have been an event of a name that is new. An older one does not open without it.
+pub(super) fn behind_loss(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let is_new = crew.case([true, false]);
+    if !is_new {
+        let channel = open(crew, 1, MANY)?;
+        publish(crew, 1, &channel, 0..3)?;
+    }
+    ruin(crew, |_| Ok(()))?;
+    if !is_new {
+        return is_refused(crew, 2);
+    }
+    let channel = open(crew, 2, MANY)?;
+    publish(crew, 2, &channel, 0..3)?;
+    drop(channel);
+    let _channel = open(crew, 3, MANY)?;
+    come(crew, 0..3)
+}
+
+fn is_refused(crew: &mut Crew, node: u32) -> Outcome {
+    let call = crew.mesh(node)?.channel(CHANNEL).on(&crew.log(node)).open();
+    crew.fails(node, "lost: a name may lack events", call, |why| {
+        matches!(why, ChannelError::Open { why: Why::Disk, .. })
+    })
+}
+
+/// The files behind its only snapshot are lost. The name begins anew only if that has no events.
+pub(super) fn behind_lost_files(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    // Else no snapshot would be made.
+    crew.appends(1, Kind::Plain, 0)?;
+    let (channel, has_events) = (open(crew, 1, MANY)?, crew.case([false, true]));
+    if has_events {
+        publish(crew, 1, &channel, 0..3)?;
+        crew.trim(&[1])?;
+    }
+    drop(channel);
+    crew.world.run_for(WATCH)?;
+    (0..2).try_for_each(|_| crew.floods(1))?;
+    crew.closes(1)?;
+    crew.files(1, RECORDS, "0").iter().take(2).for_each(|file| crew.removes(1, RECORDS, file));
+    crew.open(&[1])?;
+    if has_events {
+        return is_refused(crew, 1);
+    }
+    let channel = open(crew, 1, MANY)?;
+    publish(crew, 1, &channel, 0..3)?;
+    come(crew, 0..3)
 }

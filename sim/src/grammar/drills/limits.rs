@@ -1,8 +1,11 @@
 //! What the guide names as a limit is passed while a fault lasts.
 
-use super::LENT;
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, WATCH};
-use super::tally::{Kind, OLD};
+use net_proto::bus::mesh::Why;
+use net_sdk::{ChannelError, FoldError};
+
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::tally::{self, APART, Kind, OLD};
+use super::{LENT, events};
 use crate::grammar::work::ms;
 use crate::sometimes;
 
@@ -85,4 +88,38 @@ pub(super) fn conditions(crew: &mut Crew) -> Outcome {
     let is_limited = (MOST..MOST + 100).contains(&taken);
     crew.holds(&format!("room: {MOST} conditions may wait, and {taken} do"), is_limited)?;
     crew.holds("available: plain records are taken behind them", is_open)
+}
+
+/// Most of them are forgotten. A state or a channel gets the last place, and nothing else is opened; the log trims on.
+pub(super) fn folds(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    for node in VOTERS {
+        let file = crew.files(node, SNAPSHOTS, "").pop().unwrap_or_default();
+        let number = file.split('.').next().unwrap_or_default();
+        (0..253).for_each(|n| crew.folder(node, SNAPSHOTS).put(&format!("{number}.old{n}.0.forgotten"), &[]));
+    }
+    crew.open(&VOTERS)?;
+    crew.compute(&[1], OLD)?;
+    let is_state = crew.case([true, false]);
+    let _channel = if is_state {
+        crew.compute(&[2], APART).map(|()| None)
+    } else {
+        events::open(crew, 2, events::MANY).map(Some)
+    }?;
+    crew.world.run_for(WATCH / 4)?;
+    let call = crew.mesh(3)?.channel("more").on(&crew.log(3)).open();
+    crew.fails(3, "room: a log takes 255 names and folds", call, |why| {
+        matches!(why, ChannelError::Open { why: Why::Full, .. })
+    })?;
+    if !is_state {
+        let call = tally::open(crew.log(3), APART);
+        crew.fails(3, "room: it takes no further fold", call, |why| {
+            matches!(why, FoldError::TooMany { .. })
+        })?;
+    }
+    crew.trim(&VOTERS)?;
+    crew.compute(&[3], OLD)?;
+    crew.agree(&[1, 3], &[])
 }

@@ -18,6 +18,7 @@ mod outdated;
 mod remains;
 mod returns;
 mod room;
+mod spoiled;
 mod stalls;
 mod states;
 mod tally;
@@ -163,6 +164,21 @@ const ALL: &[(&str, Drill)] = &[
     ("a restore is given up beside a reader", copies::restore_given_up),
     ("a seventeenth node opens the log", limits::members),
     ("conditions pile up behind a cut", limits::conditions),
+    ("a snapshot cannot be read at a start", spoiled::at_start),
+    ("a snapshot is found damaged when it is asked for", spoiled::when_asked),
+    ("a snapshot is found damaged when the next one comes", spoiled::when_replaced),
+    ("a snapshot that is ahead is damaged before a recovery", spoiled::before_recovery),
+    ("a snapshot that is ahead is found damaged in a recovery", spoiled::in_recovery),
+    ("a snapshot cannot be read in a recovery", spoiled::unread_in_recovery),
+    ("a full copy is to be recovered", remains::full),
+    ("an append is repeated in a log that was recovered since", remains::later_name),
+    ("a log has 255 folds and names", limits::folds),
+    ("an update is taken back of which only its member holds a snapshot", updates::taken_back_apart),
+    ("a name opens behind a record that all voters have lost", events::behind_loss),
+    ("a name opens behind lost files", events::behind_lost_files),
+    ("records are replaced on a disk that is short of room", room::replaced),
+    ("all voters restart in a jam", room::jam_after_restart),
+    ("a new voter lacks a snapshot, and is not heard by who asks", trimmed::unheard),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

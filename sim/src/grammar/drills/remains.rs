@@ -1,14 +1,16 @@
 //! A log has lost its majority, and what is left of it is not in good order.
 
+use net_sdk::LogError;
 use net_sdk::fold::Fold;
 
-use super::crew::{Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
+use super::spoiled::snapshots;
 use super::tally::{APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
 /// A recovery of a copy that is closed, or is opened first. The file that its refusal names first.
-fn refusal(crew: &mut Crew, node: u32, is_open: bool) -> Outcome<String> {
+pub(super) fn refusal(crew: &mut Crew, node: u32, is_open: bool) -> Outcome<String> {
     let rule = "refused: a recovery that would cost a state";
     let why = if is_open {
         let (_calls, remote) = (crew.begin_to_open(&[node], &|log| log)?, crew.remote(node)?);
@@ -45,8 +47,8 @@ pub(super) fn damaged(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], &[])
 }
 
-/// Without the new one it has both states, as they were when it left.
-pub(super) fn halfway(crew: &mut Crew) -> Outcome {
+/// All voters are gone when member 3, which catches up, has the first of two new snapshots. The answer is its file.
+pub(super) fn between_two(crew: &mut Crew) -> Outcome<String> {
     crew.found(KEEP)?;
     crew.compute(&[1], OLD)?;
     crew.compute(&[2], APART)?;
@@ -54,26 +56,40 @@ pub(super) fn halfway(crew: &mut Crew) -> Outcome {
     // No snapshot has this one.
     crew.appends(3, Kind::Plain, 0)?;
     crew.closes(3)?;
-    let (had, files) = (crew.records.clone(), crew.files(3, SNAPSHOTS, ""));
+    let (had, files) = (crew.records.clone(), snapshots(crew, 3));
     (0..8).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
     crew.trim(&[1, 2])?;
     crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(100)));
     let (_calls, end) = (crew.begin_to_open(&[3], &|log| log)?, crew.world.now() + PATIENCE);
-    while !crew.files(3, SNAPSHOTS, "").iter().any(|it| it.contains('-') && !files.contains(it)) {
+    let newer = loop {
+        if let Some(file) = snapshots(crew, 3).into_iter().find(|it| !files.contains(it)) {
+            break file;
+        }
         crew.holds("healed: a snapshot comes", crew.world.now() < end)?;
         crew.world.run_for(ms(20))?;
-    }
+    };
     VOTERS.into_iter().for_each(|node| crew.kills(node));
     crew.folder(3, SNAPSHOTS).mend(0);
-    let is_open = crew.case([false, true]);
-    let file = refusal(crew, 3, is_open)?;
-    crew.removes(3, SNAPSHOTS, &file);
-    crew.recovers(3)?;
     crew.records = had;
+    Ok(newer)
+}
+
+/// Member 3 has them as they were when it left.
+pub(super) fn has_both_states(crew: &mut Crew) -> Outcome {
     crew.compute(&[3], OLD)?;
     crew.agree(&[3], &[])?;
     crew.install(&[3], APART)?;
     crew.account(3).map(drop)
+}
+
+/// It is recovered once the new one is moved away.
+pub(super) fn halfway(crew: &mut Crew) -> Outcome {
+    between_two(crew)?;
+    let is_open = crew.case([false, true]);
+    let file = refusal(crew, 3, is_open)?;
+    crew.removes(3, SNAPSHOTS, &file);
+    crew.recovers(3)?;
+    has_both_states(crew)
 }
 
 /// It is used again, and the log is trimmed long before it has come so far.
@@ -133,4 +149,45 @@ pub(super) fn asked(crew: &mut Crew) -> Outcome {
     }
     crew.on(3, "error: a machine runs", async move { drop(log) })?;
     crew.recovers(3)
+}
+
+/// The order is refused, and can be given again when there is room.
+pub(super) fn full(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([ALL, KEEP]);
+    crew.found(keep)?;
+    crew.elects(1)?;
+    crew.appends(2, Kind::Plain, 0)?;
+    let had = crew.records.clone();
+    crew.folder(2, RECORDS).resize(0);
+    crew.appends(1, Kind::Plain, 2 * KEEP as usize)?;
+    crew.shows(2, "full: a disk is shown", WATCH, &|it| it.is_full)?;
+    [1, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.world.run_for(WATCH)?;
+    let (remote, number) = (crew.remote(2)?, crew.status(2)?.log);
+    let (rule, call) = ("refused: a recovery on a full disk", async move { remote.recover().await });
+    crew.fails(DESK, rule, call, |why| why.to_string().contains("make room"))?;
+    crew.folder(2, RECORDS).resize(u64::MAX);
+    crew.shows(2, "full: it is over", WATCH, &|it| !it.is_full && it.log == number)?;
+    crew.orders_recovery(2)?;
+    crew.records = had;
+    crew.has_all(2)?;
+    crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+/// The recovered log has not come so far, and cannot tell whether that append was in the old one. Nothing is appended.
+pub(super) fn later_name(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.stops(3)?;
+    let log = crew.log(1);
+    let name = crew.does(1, "available: records are confirmed", async move {
+        log.append_all(&[""; 100])?.await.map(|_| log.append_name())
+    })?;
+    [1, 2].into_iter().for_each(|node| crew.kills(node));
+    crew.recovers(3)?;
+    let (log, last) = (crew.log(3), crew.latest(3)?);
+    let call = async move { log.append_once(name, &["one"]).await };
+    crew.fails(3, "once: a member cannot tell", call, |why| *why == LogError::Unsure)?;
+    let now = crew.latest(3)?;
+    crew.equal("once: nothing is new", now, last)
 }

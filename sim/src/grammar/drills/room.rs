@@ -168,3 +168,51 @@ pub(super) fn no_handle(crew: &mut Crew) -> Outcome {
     open(crew, &[2])?;
     crew.has_all(2)
 }
+
+/// It has written them behind a cut, and the next ones wait for room. No reader gets the old ones, also after a crash.
+pub(super) fn replaced(crew: &mut Crew) -> Outcome {
+    crew.found(8 * KEEP)?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    let (log, records) = (crew.log(1), vec![Kind::Bold.record(0); 50]);
+    drop(crew.begins(1, async move { log.append_all(&records)?.await }));
+    crew.world.run_for(WATCH)?;
+    crew.kills(1);
+    crew.floods(2)?;
+    // Less than the reserve is left.
+    crew.folder(1, RECORDS).resize(3 * KEEP);
+    crew.cuts(1, false);
+    let mut calls = crew.begin_to_open(&[1], &|log| log)?;
+    crew.shows(2, "full: a disk is shown", PATIENCE, &|it| !it.full.is_empty())?;
+    if crew.case([false, true]) {
+        crew.kills(1);
+        calls = crew.begin_to_open(&[1], &|log| log)?;
+        crew.world.run_for(WATCH)?;
+    }
+    crew.folder(1, RECORDS).resize(u64::MAX);
+    crew.have_opened(&[1], &calls)?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// Only the member with the state has room, and its disk says less of what is committed than those of the others.
+pub(super) fn jam_after_restart(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    found(crew)?;
+    crew.rests(1)?;
+    let leader = crew.case([1, 2]);
+    crew.elects(leader)?;
+    [2, 3].into_iter().for_each(|node| shrink(crew, node, 9));
+    while crew.status(1)?.full.len() < 2 {
+        drop(crew.begins_to_append(1, Kind::Plain.record(LARGE)));
+        crew.world.run_for(ms(100))?;
+        crew.holds("covered: nothing is trimmed without a snapshot", crew.world.now() < PATIENCE)?;
+    }
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    let calls = crew.begin_to_open(&[2, 3], &|log| log.when_full(WhenFull::Trim))?;
+    open(crew, &[1])?;
+    crew.compute(&[1], OLD)?;
+    crew.have_opened(&[2, 3], &calls)?;
+    crew.trim(&VOTERS)
+}

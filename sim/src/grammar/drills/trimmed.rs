@@ -202,3 +202,30 @@ pub(super) fn out_of_reach(crew: &mut Crew) -> Outcome {
     crew.compute(&[3], OLD)?;
     crew.agree(&[3], &[])
 }
+
+/// It has lost its own, and is cut off from who asks, but not from the leader. Its silence proves nothing.
+pub(super) fn unheard(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.does_without_relays()?;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.open(&[2, 3])?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1, 2])?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.world.partition(&[2], &[3], true);
+    if crew.case([true, false]) {
+        crew.closes(2)?
+    } else {
+        crew.kills(2)
+    }
+    crew.removes(2, SNAPSHOTS, "");
+    crew.folder(1, SNAPSHOTS).stall();
+    crew.open(&[2])?;
+    crew.world.run_for(WATCH)?;
+    crew.patience = MINUTE + 5 * WATCH;
+    let (log, ids) = (crew.log(3), [crew.id(1), crew.id(2)]);
+    let (rule, call) =
+        ("state: no change is done while the new voter may lack it", async move { log.members(ids).await });
+    crew.fails(3, rule, call, |why| why.to_string().contains("snapshot"))
+}

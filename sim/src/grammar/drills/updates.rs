@@ -100,9 +100,9 @@ pub(super) fn updated_is_away(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], &[])
 }
 
-/// The new program makes its first snapshot behind a cut, and those of the old one go further by the time that they meet. The updated member
-/// keeps its own, so the others keep what they skip for it.
-pub(super) fn updated_apart(crew: &mut Crew) -> Outcome {
+/// The new program makes its first snapshot behind a cut, and those of the old one go further by the time that they meet. So only the
+/// updated member holds it.
+fn update_apart(crew: &mut Crew) -> Outcome {
     // A flood makes a snapshot due, and removes nothing.
     crew.found(8 * KEEP)?;
     crew.elects(2)?;
@@ -115,12 +115,29 @@ pub(super) fn updated_apart(crew: &mut Crew) -> Outcome {
     crew.floods(2)?;
     crew.cuts(1, false);
     crew.latest(1)?;
-    crew.world.run_for(WATCH / 2)?;
+    crew.world.run_for(WATCH / 2)
+}
+
+/// The others keep what they skip for it.
+pub(super) fn updated_apart(crew: &mut Crew) -> Outcome {
+    update_apart(crew)?;
     crew.kills(1);
     crew.appends(2, Kind::Novel, 0)?;
     (0..6).try_for_each(|_| crew.floods(2))?;
     crew.install(&[1], NEW)?;
     crew.agree(&[1], &[])
+}
+
+/// It trims again, behind the snapshots of the old program, whether it goes back to that or computes nothing.
+pub(super) fn taken_back_apart(crew: &mut Crew) -> Outcome {
+    update_apart(crew)?;
+    if crew.case([true, false]) {
+        crew.install(&[1], OLD)?;
+    }
+    (0..2).try_for_each(|_| crew.floods(2))?;
+    crew.trim(&[2, 3, 1])?;
+    crew.install(&[1, SPARE], OLD)?;
+    crew.agree(&[1, 2, 3, SPARE], &[])
 }
 
 /// It needs records that the others have removed, and cannot read their snapshot before it is updated, too.
@@ -155,9 +172,15 @@ pub(super) fn unread_stays(crew: &mut Crew) -> Outcome {
 
 /// A member goes back through `migrate`, with a record that the others have refused.
 pub(super) fn compared(crew: &mut Crew) -> Outcome {
+    let asks = crew.case([2, DESK]);
     let finds = |crew: &mut Crew, verdict| {
-        let log = crew.log(2);
-        let call = crew.begins(2, async move { log.compare(Tally::<OLD>::NAME).await });
+        let call = if asks == DESK {
+            let remote = crew.remote(2)?;
+            crew.begins(DESK, async move { remote.compare(Tally::<OLD>::NAME).await.ok().flatten() })
+        } else {
+            let log = crew.log(2);
+            crew.begins(2, async move { log.compare(Tally::<OLD>::NAME).await })
+        };
         crew.floods(3)?;
         let mut due = vec![(crew.id(1), verdict), (crew.id(3), Verdict::Same)];
         due.sort_by_key(|(member, _)| *member);

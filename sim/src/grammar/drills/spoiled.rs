@@ -1,0 +1,137 @@
+//! A snapshot turns out to be damaged or unreadable, at each of the moments at which somebody reads it.
+
+use super::crew::{Crew, DESK, KEEP, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::remains::{between_two, has_both_states, refusal};
+use super::tally::{LENIENT, OLD, Tally};
+
+/// The files of a member that have snapshots, and are no notes.
+pub(super) fn snapshots(crew: &Crew, node: u32) -> Vec<String> {
+    crew.files(node, SNAPSHOTS, "").into_iter().filter(|file| file.contains('-')).collect()
+}
+
+fn flip(crew: &Crew, node: u32, file: &str) {
+    let folder = crew.folder(node, SNAPSHOTS);
+    let mut bytes = folder.content(file).unwrap_or_default();
+    bytes.iter_mut().rev().take(1).for_each(|byte| *byte ^= 1);
+    folder.put(file, &bytes);
+}
+
+/// All voters have trimmed behind one snapshot, and no state is left that could make another.
+fn at_rest(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.rests(1)?;
+    crew.removes(1, STATE, "");
+    crew.world.run_for(WATCH)
+}
+
+/// Only member 2 is left, and has the whole state. Were its snapshot lost, one that can miss records would not complain.
+fn alone(crew: &mut Crew) -> Outcome {
+    crew.world.run_for(WATCH)?;
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    crew.removes(2, STATE, "");
+    crew.recovers(2)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.agree(&[2], &[])
+}
+
+/// The copy opens without it, and fetches that of another member. If there is none, the file is still there at the next start.
+pub(super) fn at_start(crew: &mut Crew) -> Outcome {
+    at_rest(crew)?;
+    let is_only = crew.case([false, true]);
+    let nodes = if is_only { &VOTERS[..] } else { &[2] };
+    nodes.iter().try_for_each(|node| crew.stops(*node))?;
+    nodes.iter().filter(|node| **node != 2).for_each(|node| crew.removes(*node, SNAPSHOTS, ""));
+    let files = snapshots(crew, 2);
+    crew.folder(2, SNAPSHOTS).fail_reads(files.iter().cloned().collect());
+    crew.open(nodes)?;
+    crew.world.run_for(4 * WATCH)?;
+    if is_only {
+        crew.equal("kept: a snapshot that cannot be read stays", snapshots(crew, 2), files)?;
+        crew.stops(2)?;
+        crew.folder(2, SNAPSHOTS).fail_reads([].into());
+        crew.open(&[2])?;
+        crew.compute(&[3], LENIENT)?;
+        crew.agree(&[3], &[])?;
+    }
+    alone(crew)
+}
+
+/// Neither a caller nor a state gets the damaged one, and the member fetches a whole one.
+pub(super) fn when_asked(crew: &mut Crew) -> Outcome {
+    at_rest(crew)?;
+    snapshots(crew, 2).iter().for_each(|file| flip(crew, 2, file));
+    if crew.case(["a caller asks", "a state opens"]) == "a state opens" {
+        crew.compute(&[2], LENIENT)?;
+        crew.agree(&[2], &[])?;
+        return alone(crew);
+    }
+    let remote = crew.remote(2)?;
+    let found =
+        crew.does(DESK, "state: a caller asks", async move { remote.snapshot::<Tally<OLD>>().await })?;
+    let (state, through) = found.unwrap_or_default();
+    let due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
+    crew.equal("state: a caller gets a whole snapshot, or none", state.applied, due)?;
+    alone(crew)
+}
+
+/// It has come from another member, so its version is read when the state has the next one. That takes its place all the same.
+pub(super) fn when_replaced(crew: &mut Crew) -> Outcome {
+    at_rest(crew)?;
+    crew.compute(&[2], OLD)?;
+    let files = snapshots(crew, 2);
+    if crew.case(["it is damaged", "it cannot be read"]) == "it is damaged" {
+        files.iter().for_each(|file| flip(crew, 2, file));
+    } else {
+        crew.folder(2, SNAPSHOTS).fail_reads(files.into_iter().collect());
+    }
+    crew.trim(&VOTERS)?;
+    alone(crew)
+}
+
+/// The newer snapshot was in the way of a recovery. Now that it is damaged, the one stands in that it had replaced.
+pub(super) fn before_recovery(crew: &mut Crew) -> Outcome {
+    let newer = between_two(crew)?;
+    flip(crew, 3, &newer);
+    if crew.case(["the copy is closed", "it is open"]) == "the copy is closed" {
+        crew.recovers(3)?;
+    } else {
+        let calls = crew.begin_to_open(&[3], &|log| log)?;
+        crew.world.run_for(WATCH)?;
+        crew.orders_recovery(3)?;
+        crew.have_opened(&[3], &calls)?;
+    }
+    has_both_states(crew)
+}
+
+/// The same if that happens while the copy is open. But it is not recovered while it cannot read the earlier one.
+pub(super) fn in_recovery(crew: &mut Crew) -> Outcome {
+    let newer = between_two(crew)?;
+    let (calls, remote) = (crew.begin_to_open(&[3], &|log| log)?, crew.remote(3)?);
+    crew.world.run_for(WATCH)?;
+    flip(crew, 3, &newer);
+    if crew.case([false, true]) {
+        let fold = newer.split('.').nth(1);
+        let earlier =
+            snapshots(crew, 3).into_iter().filter(|it| *it != newer && it.split('.').nth(1) == fold);
+        crew.folder(3, SNAPSHOTS).fail_reads(earlier.collect());
+        let (rule, call) =
+            ("refused: a recovery that may cost a state", async move { remote.recover().await });
+        crew.fails(DESK, rule, call, |why| why.to_string().contains("cannot be read"))?;
+        crew.folder(3, SNAPSHOTS).fail_reads([].into());
+    }
+    crew.orders_recovery(3)?;
+    crew.have_opened(&[3], &calls)?;
+    has_both_states(crew)
+}
+
+/// The refusal names the file, and nothing is lost by it: it may be read next time.
+pub(super) fn unread_in_recovery(crew: &mut Crew) -> Outcome {
+    at_rest(crew)?;
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    crew.folder(2, SNAPSHOTS).fail_reads(snapshots(crew, 2).into_iter().collect());
+    refusal(crew, 2, false)?;
+    crew.folder(2, SNAPSHOTS).fail_reads([].into());
+    alone(crew)
+}
