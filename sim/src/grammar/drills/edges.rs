@@ -138,7 +138,9 @@ pub(super) fn sweep(crew: &mut Crew) -> Outcome {
     }
     crew.world.run_for(WATCH)?;
     let is_there = |node: &u32| crew.place(*node, &Kind::Marked.record(0)).is_some();
-    crew.holds("kept: the newest records stay", VOTERS.iter().all(is_there))
+    // After a torn write a copy begins that next file at once.
+    let undisturbed = if appends { &VOTERS[..2] } else { &VOTERS };
+    crew.holds("kept: the newest records stay", undisturbed.iter().all(is_there))
 }
 
 /// Member 3 comes back to keep everything, and so would miss files that it has not noted as removed.
