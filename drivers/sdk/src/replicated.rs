@@ -51,7 +51,7 @@ const LONG: Duration = Duration::from_secs(10);
 const FETCH: Duration = Duration::from_secs(60);
 /// What the voters say of their records has arrived in this time.
 const NEWS: Duration = Duration::from_secs(3);
-/// So many of its peers a node asks whether they have opened a name, before it founds a log by number.
+/// So many of its peers a node asks whether they have opened a name, before it founds a log by number, or if it sees no tags.
 const ASKED: usize = 32;
 
 impl Mesh {
@@ -457,15 +457,18 @@ async fn tend(
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
             let mut wanted = shown.clone();
             wanted.extend(voters.map(|member| member.node));
-            wanted.extend(named.iter().filter(|_| status.members.is_empty()));
+            // The list of a copy that was away may have none of those who lead by now.
+            wanted.extend(named.iter().filter(|_| !status.is_current));
             wanted.remove(&mesh.id());
             ties.retain(|id: &EntityId, _| wanted.contains(id));
             for id in &wanted {
                 ties.entry(*id).or_insert_with(|| mesh.tie(*id));
             }
-            let seeks = status.log.is_none() && !wanted.is_empty();
+            // Without tags nothing else tells it of other voters, nor those of it.
+            let is_astray = node.hears.is_none() && status.log.is_some() && !status.is_current;
+            let seeks = status.log.is_none() && !wanted.is_empty() || is_astray;
             // Tags can be held back. A neighbour that has opened the name says so itself, and the others refuse the lane.
-            if status.log.is_none() && named.is_empty() {
+            if status.log.is_none() && named.is_empty() || is_astray {
                 wanted.extend(node.hub.peers().iter().take(ASKED).map(|peer| peer.entity));
             }
             group.want(wanted);
