@@ -35,6 +35,10 @@ enum What {
     Anew(bool),
     /// The patch that begins at the first position, for the record at the second.
     Patch(u64, u64),
+    /// How much room there is for a patch with these positions and bytes, and how much has to stay free.
+    Room(Range<u64>, Vec<u8>, u64),
+    /// The write of a patch with so many bytes.
+    Patching(u64),
     /// The removal of a patch that goes beyond the last record.
     Beyond,
     Other,
@@ -104,6 +108,7 @@ impl Beside {
     pub fn handle_stored(&mut self, ticket: Ticket, result: StoreResult) -> Option<StoreResult> {
         let Some(what) = self.pending.remove(&ticket) else { return Some(result) };
         let error = result.as_ref().err().copied();
+        let free = if let Ok(Stored::Space { free }) = result { free } else { u64::MAX };
         let (names, bytes) = match result {
             Ok(Stored::Names(names)) => (names, Vec::new()),
             Ok(Stored::Data(bytes)) => (Vec::new(), bytes),
@@ -137,6 +142,14 @@ impl Beside {
                 }
                 self.events.push_back(Event::Patch { at, first, runs });
             }
+            What::Room(positions, data, floor) => {
+                let coming = |what: &What| if let What::Patching(bytes) = what { *bytes } else { 0 };
+                // Records may be about to take some, too.
+                let most = free.saturating_sub(floor) / 2;
+                if self.pending.values().map(coming).sum::<u64>() + data.len() as u64 <= most {
+                    self.write_patch(positions, data);
+                }
+            }
             What::Beyond => self.events.extend(error.map(Event::Failed)),
             What::Anew(false) => self.failed = self.failed.or(error),
             What::Anew(true) => {
@@ -145,7 +158,7 @@ impl Beside {
                 self.events.push_back(Event::Made(error.map_or(Ok(()), Err)));
             }
             What::Note if error == Some(StoreError::NotFound) => self.has_note = false,
-            What::Note | What::Other => {}
+            What::Note | What::Patching(_) | What::Other => {}
         }
         None
     }
@@ -207,13 +220,21 @@ impl Beside {
         }
     }
 
-    /// Keeps the records at these positions.
-    pub fn patch(&mut self, positions: Range<u64>, runs: Vec<Run>) {
+    /// Keeps the records at these positions, unless that takes of the `reserve`: then they are fetched again for the next reader.
+    pub fn patch(&mut self, positions: Range<u64>, runs: Vec<Run>, reserve: Option<u64>) {
+        let data = Content { marks: Marks::new(), runs }.to_vec();
+        match reserve {
+            Some(floor) => self.ask(What::Room(positions, data, floor), StoreOp::Space),
+            None => self.write_patch(positions, data),
+        }
+    }
+
+    fn write_patch(&mut self, positions: Range<u64>, data: Vec<u8>) {
         self.remove(positions.start);
         self.patches.insert(positions.start, positions.end);
         let file = patch_name(positions);
         self.ask(What::Other, StoreOp::Open { file: file.clone(), exclusive: false });
-        self.write(What::Other, file.clone(), Content { marks: Marks::new(), runs }.to_vec());
+        self.write(What::Patching(data.len() as u64), file.clone(), data);
         self.ask(What::Other, StoreOp::Sync { file });
     }
 
@@ -292,6 +313,17 @@ fn patch_name(positions: Range<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patches_leave_the_reserve_free_also_when_several_come_at_once() {
+        let mut beside = Beside::default();
+        let size = Content::default().to_vec().len() as u64;
+        [3..5, 5..7].into_iter().for_each(|positions| beside.patch(positions, Vec::new(), Some(1_000)));
+        for (ticket, _) in Vec::from_iter(core::iter::from_fn(|| beside.poll_store())) {
+            beside.handle_stored(ticket, Ok(Stored::Space { free: 1_000 + 2 * size }));
+        }
+        assert_eq!([4, 6].map(|at| beside.look_for(at)), [true, false]);
+    }
 
     #[test]
     fn a_patch_is_removed_if_it_is_damaged_and_not_if_a_read_fails() {

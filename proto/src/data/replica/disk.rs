@@ -368,19 +368,23 @@ impl Disk {
     /// Finds out whether the next records leave the [reserve](Reserve) free. Whether there is news of that.
     pub fn weigh(&mut self, now: Instant) -> Result<bool, Unsound> {
         let first = self.queue.front().map_or(0, |write| need(write, self.keeps_all));
+        let is_in_doubt = self.reserve.is_in_doubt();
         // They were replaced before there was room.
-        if self.reserve.is_short() && self.queue.iter().all(|write| need(write, self.keeps_all) == 0) {
+        if self.reserve.is_short()
+            && !is_in_doubt
+            && self.queue.iter().all(|write| need(write, self.keeps_all) == 0)
+        {
             self.reserve.give_up();
             return Ok(true);
         }
-        if first == 0 || self.writing > 0 || !self.files.is_free() {
+        if first == 0 && !is_in_doubt || self.writing > 0 || !self.files.is_free() {
             return Ok(false);
         }
         let all = self.queued.min(MAX_RUNS) as u64;
         let free = self.reserve.weigh(now, first, all, self.outlook());
         let mut begins = false;
         if let Some(free) = free {
-            let spare = free.saturating_sub(MARKS + self.reserve.snapshots);
+            let spare = free.saturating_sub(self.reserve.whole());
             self.files.may_take(spare);
             // So it has a file to remove when the room is used up. Without any room, only the zeros of the last one can take a note.
             let has_older = self.files.oldest_ends().is_some_and(|end| end <= self.summary.applied + 1);
@@ -539,6 +543,9 @@ impl Disk {
             self.settled = self.marked;
         }
         self.review();
+        if !self.keeps_all {
+            self.reserve.written(self.files.size());
+        }
         if self.summary.gone > 0 && self.earlier().next().is_none() {
             self.files.release(self.summary.gone + 1);
         }

@@ -10,6 +10,8 @@ use crate::time::{Duration, Instant};
 const TICKET: Ticket = Ticket(u64::MAX);
 /// Bytes that stay free for votes, lists of members and other marks.
 pub(super) const MARKS: u64 = 128 << 10;
+/// It asks whenever writes that do not wait have brought its files to a multiple of this.
+const STEP: u64 = MARKS / 4;
 /// Before it asks again, a copy writes at most this part of what it could: others may use the same disk.
 const PART: u64 = 8;
 /// And at most so many bytes, within this time.
@@ -67,6 +69,10 @@ pub(super) struct Reserve {
     until: Instant,
     /// Records have not fitted, and none has since.
     shortage: Option<Shortage>,
+    /// The size of the files in [steps](STEP); `None` while records that it has allowed are written.
+    steps: Option<u64>,
+    /// Other writes may have taken of the reserve. Until the disk says no, it does as if a byte waited.
+    is_in_doubt: bool,
 }
 
 impl Reserve {
@@ -76,28 +82,53 @@ impl Reserve {
             state: State::Credit { bytes: 0, is_fresh: false },
             until: Instant::ZERO,
             shortage: None,
+            steps: None,
+            is_in_doubt: false,
         }
     }
 
-    /// Records wait for a commit: `first` bytes that go together, of `all` that could share it. How much the disk has free, if that is news.
+    /// Bytes for marks and snapshots.
+    pub const fn whole(&self) -> u64 {
+        MARKS + self.snapshots
+    }
+
+    /// A commit is over, and the files have this size. Elections take room, too, and in a log that rests no record would find that out in time.
+    pub fn written(&mut self, size: u64) {
+        if self.steps.replace(size / STEP).is_some_and(|before| before < size / STEP) {
+            self.is_in_doubt = true;
+            if let State::Credit { .. } = self.state {
+                self.state = Self::new().state;
+            }
+        }
+    }
+
+    /// Whether it has to be [weighed](Self::weigh) though no record waits.
+    pub const fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    /// Records wait for a commit: `first` bytes that go together, of `all` that could share it; or none, in [doubt](Self::is_in_doubt).
+    /// How much the disk has free, if that is news.
     pub fn weigh(&mut self, now: Instant, first: u64, all: u64, outlook: Outlook) -> Option<u64> {
         match self.state {
             State::Credit { bytes, is_fresh }
-                if bytes < first || !is_fresh && (bytes < all || self.until <= now) =>
+                if bytes < first.max(1) || !is_fresh && (bytes < all || self.until <= now) =>
             {
                 self.state = State::Due
             }
             State::Waits(before) if before != outlook => self.state = State::Due,
             State::Free(free) => {
                 let spare = free.saturating_sub(outlook.floor);
-                let short = (spare < first).then_some(Shortage { free, size: outlook.size, unseen: None });
+                let short =
+                    (spare < first.max(1)).then_some(Shortage { free, size: outlook.size, unseen: None });
                 self.shortage = short.map(|next| self.shortage.map_or(next, |last| last.then(now, next)));
                 self.until = now + LASTS;
                 let bytes = (spare / PART).min(MOST).max(first);
+                self.is_in_doubt &= self.is_short();
                 self.state = if self.is_short() {
                     State::Waits(outlook)
                 } else {
-                    State::Credit { bytes, is_fresh: true }
+                    State::Credit { bytes, is_fresh: first > 0 }
                 };
                 return Some(free);
             }
@@ -117,6 +148,7 @@ impl Reserve {
             && size > 0
         {
             self.state = State::Credit { bytes: bytes.saturating_sub(size), is_fresh: false };
+            self.steps = None;
         }
     }
 
@@ -203,6 +235,26 @@ mod tests {
         assert!(!after(&mut reserve, OUTLOOK, Err(StoreError::Io)));
         assert!(after(&mut reserve, Outlook { size: 49, ..OUTLOOK }, Ok(Stored::Space { free: 1_100 })));
         assert!(!reserve.is_short());
+    }
+
+    #[test]
+    fn writes_that_do_not_wait_begin_a_shortage_when_they_have_reached_the_floor() {
+        let mut reserve = Reserve::new();
+        assert!(after(&mut reserve, OUTLOOK, Ok(Stored::Space { free: 1 << 40 })));
+        reserve.written(0);
+        reserve.spend(100);
+        for (size, is_in_doubt) in [(STEP, false), (2 * STEP - 1, false), (2 * STEP, true)] {
+            reserve.written(size);
+            assert_eq!(reserve.is_in_doubt(), is_in_doubt, "{size}");
+        }
+        for (free, is_short) in [(1_000, true), (1_001, false)] {
+            reserve.retry();
+            reserve.weigh(Instant::ZERO, 0, 0, OUTLOOK);
+            let (ticket, _) = reserve.poll_store().expect("it asks");
+            reserve.handle_stored(ticket, Ok(Stored::Space { free }));
+            reserve.weigh(Instant::ZERO, 0, 0, OUTLOOK);
+            assert_eq!((reserve.waits(|| OUTLOOK), reserve.is_in_doubt()), (is_short, is_short));
+        }
     }
 
     #[test]

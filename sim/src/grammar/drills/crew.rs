@@ -70,6 +70,8 @@ pub(super) struct Crew {
     /// How long calls may take. More only where the guide names a longer wait.
     pub patience: Duration,
     pub zones: BTreeMap<u32, &'static str>,
+    /// The machine whose node takes no part in finding others.
+    pub loner: Option<u32>,
     /// All confirmed records, by their positions.
     pub records: BTreeMap<u64, Kind>,
     pub states: BTreeMap<u32, Box<dyn State>>,
@@ -96,6 +98,7 @@ impl Crew {
             keep: ALL,
             patience: PATIENCE,
             zones,
+            loner: None,
             records,
             states,
             diary,
@@ -285,6 +288,7 @@ impl Crew {
         if let Some(invite) = &self.invite {
             builder = builder.dir("node").join(invite);
         }
+        builder = builder.discover(self.loner != Some(node));
         if let Some(zone) = self.zones.get(&node) {
             builder = builder.bear(zone);
         }

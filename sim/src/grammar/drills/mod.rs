@@ -179,6 +179,9 @@ const ALL: &[(&str, Drill)] = &[
     ("records are replaced on a disk that is short of room", room::replaced),
     ("all voters restart in a jam", room::jam_after_restart),
     ("a new voter lacks a snapshot, and is not heard by who asks", trimmed::unheard),
+    ("a learner that sees no tags has an old list, or none", returns::loner),
+    ("a record is damaged on disks that have only their reserve left", room::patch),
+    ("one election follows another on such disks", room::elections),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -2,6 +2,8 @@
 
 use std::sync::mpsc::channel;
 
+use net_sdk::rt;
+
 use super::LEAPT;
 use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{Kind, LENIENT, OLD, Tally};
@@ -146,4 +148,38 @@ pub(super) fn beyond_base(crew: &mut Crew) -> Outcome {
     // Nobody else has had them. After `Unsure` they are not submitted again.
     crew.appends(1, Kind::Plain, 0)?;
     crew.agree(&VOTERS, &[])
+}
+
+/// It sees no tags, and its copy names nobody who leads: the voters have changed, or its first opening was given up before it had a list.
+pub(super) fn loner(crew: &mut Crew) -> Outcome {
+    const LONER: u32 = 5;
+    let connects = |crew: &mut Crew, to: u32| {
+        let (mesh, other) = (crew.mesh(LONER)?, crew.mesh(to)?);
+        let ticket = crew.on(to, "error: a machine runs", async move { other.ticket() })?;
+        crew.does(LONER, "error: a node connects", async move { mesh.connect(ticket).await })
+    };
+    crew.loner = Some(LONER);
+    crew.found(ALL)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let _peers = VOTERS.into_iter().map(|node| connects(crew, node)).collect::<Outcome<Vec<_>>>()?;
+    if crew.case(["the voters change", "it has no list"]) == "the voters change" {
+        crew.open_as(&[LONER], &|log| log.learner())?;
+        crew.closes(LONER)?;
+        crew.open(&[SPARE])?;
+        crew.names(&[SPARE, 1, 2])?;
+        crew.elects(SPARE)?;
+    } else {
+        [2, 3].into_iter().try_for_each(|node| crew.closes(node))?;
+        let call = crew.builder(LONER)?.nearby();
+        crew.fails(LONER, "opened: not without a leader", async { rt::timeout(WATCH, call).await }, |_| {
+            true
+        })?;
+        crew.open(&[2, 3])?;
+    }
+    let calls = crew.begin_to_open(&[LONER], &|log| log.learner())?;
+    crew.world.run_for(WATCH)?;
+    let _late = connects(crew, SPARE)?;
+    crew.have_opened(&[LONER], &calls)?;
+    crew.latest(LONER)?;
+    crew.has_all(LONER)
 }

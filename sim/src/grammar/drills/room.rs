@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::Receiver;
 
+use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{LogError, WhenFull};
 
 use super::crew::{
@@ -215,4 +216,60 @@ pub(super) fn jam_after_restart(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.have_opened(&[2, 3], &calls)?;
     crew.trim(&VOTERS)
+}
+
+/// Members 2 and 3 have little more than their reserve left, and a large record behind their snapshot. The answer is its position.
+fn nearly_full(crew: &mut Crew) -> Outcome<u64> {
+    const HEAVY: u64 = 4;
+    open(crew, &VOTERS)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    (0..HEAVY).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    crew.agree(&[1], &[])?;
+    crew.rests(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.world.run_for(WATCH)?;
+    let reserve = (128 << 10) + HEAVY * WEIGHT * 5 / 4;
+    for node in [2, 3] {
+        let disks = [RECORDS, SNAPSHOTS].map(|which| crew.folder(node, which));
+        Disk::share(&disks.each_ref(), 4 * reserve);
+    }
+    let large = crew.appends(1, Kind::Marked, 3 * WEIGHT as usize)?;
+    let free = |crew: &Crew, node| match crew.folder(node, RECORDS).hold().run(StoreOp::Space) {
+        Ok(Stored::Space { free }) => free,
+        _ => 0,
+    };
+    while free(crew, 2).min(free(crew, 3)) > reserve + 3 * LARGE as u64 {
+        crew.appends(2, Kind::Plain, LARGE)?;
+        crew.holds("full: records take room", crew.records.len() < 200)?;
+    }
+    crew.world.run_for(WATCH).map(|()| large)
+}
+
+/// They fetch it for a reader, and have no room to keep it. That of the next snapshot is still free.
+pub(super) fn patch(crew: &mut Crew) -> Outcome {
+    let large = nearly_full(crew)?;
+    for node in crew.case([&[2][..], &[2, 3]]).iter().copied() {
+        crew.closes(node)?;
+        crew.damages(node, &Kind::Marked.record(0))?;
+        open(crew, &[node])?;
+        crew.world.run_for(WATCH / 4)?;
+        let is_there = crew.finds(node, large)?;
+        crew.holds("kept: a damaged record comes from another member", is_there)?;
+    }
+    crew.floods(2)
+}
+
+/// No record comes meanwhile. They trim before those have taken the room of the next snapshot.
+pub(super) fn elections(crew: &mut Crew) -> Outcome {
+    nearly_full(crew)?;
+    let restarts = crew.case([false, true]);
+    for node in VOTERS.repeat(30) {
+        crew.elects(node)?;
+        if restarts && node == 1 {
+            crew.closes(2)?;
+            open(crew, &[2])?;
+        }
+    }
+    crew.floods(2)
 }

@@ -224,7 +224,8 @@ impl Replicated {
         match answer {
             Answer::Records { runs, .. } => {
                 let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
-                self.beside.patch(from..from + count, runs.clone());
+                let reserve = (!self.disk.keeps_all).then(|| self.disk.reserve.whole());
+                self.beside.patch(from..from + count, runs.clone(), reserve);
                 self.give_fetched(from, runs);
             }
             Answer::NotNow => damage.search.pass(node, Lack::ForNow),
@@ -547,7 +548,7 @@ mod tests {
         copy.phase = Phase::Keeping(replica.into(), Stand::Keeps(7));
         let node = EntityId([2; 32]);
         copy.handle_link(Instant::ZERO, node, Link::Up(1));
-        copy.beside.patch(3..5, Vec::new());
+        copy.beside.patch(3..5, Vec::new(), None);
         let parts = Ok([Part::Lost { positions: 3..5, why: Gone::Damaged }].into());
         copy.paged(Page { reader: OWN | 1, parts, next: Cursor::new(5) });
         assert!(copy.watch_reads(Instant::ZERO));
