@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 const RELAY: u8 = 0x20;
 /// From here on the types of frames that have a length and nothing else.
 const EXTENSION: u8 = 0x40;
-/// Longer datagrams are not searched for frames of Raft: they carry records, and few of them a vote.
+/// Longer datagrams are searched for frames of Raft only in what their streams carry: they may end in the middle of one.
 const SHORT: usize = 256;
 /// Bytes of the type, log, copy and term of such a frame (`docs/protocol/replica.md`).
 const RAFT_HEAD: usize = 25;
@@ -26,10 +26,15 @@ const RAFT_HEAD: usize = 25;
 /// What may be a vote, a call for votes or an ACK of a replicated log in a datagram: the type, two random numbers and a small one. Other
 /// bytes that look so name no copy.
 pub(crate) fn raft_frames(data: &[u8]) -> impl Iterator<Item = replica::Frame> {
-    let data = if data.len() <= SHORT { data } else { &[] };
-    let heads =
-        data.windows(RAFT_HEAD).enumerate().filter(|(_, it)| matches!(it, [2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]));
-    let frames = heads.filter_map(|(start, _)| replica::Frame::decode(&mut Reader::new(&data[start..])).ok());
+    let parts = match frames(data).filter(|_| data.len() > SHORT) {
+        Some(frames) => Vec::from_iter(carried(frames).into_iter().map(|range| &frames[range])),
+        None => Vec::from_iter((data.len() <= SHORT).then_some(data)),
+    };
+    let frames = parts.into_iter().flat_map(|part| {
+        let is_head = |(_, it): &(usize, &[u8])| matches!(it, [2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]);
+        let heads = part.windows(RAFT_HEAD).enumerate().filter(is_head);
+        heads.filter_map(|(start, _)| replica::Frame::decode(&mut Reader::new(&part[start..])).ok())
+    });
     frames.filter(|it| it.log.min(it.replica) > u32::MAX.into() && it.term > 0)
 }
 

@@ -19,26 +19,13 @@ pub struct Shrunk {
     pub runs: u32,
 }
 
-/// Two failures are of one class if the words of their first lines agree; numbers may differ.
+/// Two failures are of one class if the words of their first lines agree, up to a semicolon: what follows that is evidence, such as lists
+/// of any length. Words with a digit may differ: numbers, times, ids and names of files.
 pub fn class(what: &str) -> String {
-    let what = what.lines().next().unwrap_or_default();
-    let mut out = String::new();
-    let mut number = false;
-    for c in what.chars() {
-        if c.is_ascii_digit() {
-            if !number {
-                out.push('#');
-            }
-            number = true;
-        } else {
-            // Fractions are one number too.
-            if !(number && c == '.') {
-                out.push(c);
-                number = false;
-            }
-        }
-    }
-    out
+    let what = what.split(['\n', ';']).next().unwrap_or_default();
+    let words =
+        what.split(' ').map(|word| if word.contains(|c: char| c.is_ascii_digit()) { "#" } else { word });
+    Vec::from_iter(words).join(" ")
 }
 
 /// Into so many groups nodes are divided at first.
@@ -255,6 +242,7 @@ mod tests {
     fn numbers_do_not_make_another_class() {
         assert_eq!(class("flow 3: message 17 at 1.5s"), class("flow 12: message 9 at 31s"));
         assert_ne!(class("flow 3 lost"), class("flow 3 doubled"));
+        assert_eq!(class("file 1f.a0 is torn; of [1]"), class("file e2.7b is torn; of [1, 2]"));
         assert_eq!(class("flow 3 lost\nits sender says a"), class("flow 4 lost\nits sender says b"));
     }
 }

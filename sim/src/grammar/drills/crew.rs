@@ -248,7 +248,7 @@ impl Crew {
         rule: &str,
         call: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Outcome<T> {
-        self.notes(format!("{node}, {rule}"));
+        self.notes(format!("{node}, {}", rule.trim_start_matches("error: ")));
         let call = self.begins(node, call);
         self.succeeds(rule, &call)
     }

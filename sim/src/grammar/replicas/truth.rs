@@ -460,6 +460,11 @@ impl Truth {
         self.book().members.iter().map(|it| it.reached.unwrap_or(0)).min().unwrap_or(0)
     }
 
+    /// The furthest position that any call was answered with.
+    pub fn told(&self) -> u64 {
+        self.book().told
+    }
+
     /// The furthest position that anybody has read.
     pub fn furthest(&self) -> u64 {
         self.book().records.last_key_value().map_or(0, |(position, _)| *position)

@@ -820,10 +820,13 @@ impl User {
         Ok(())
     }
 
-    /// A second caller on this node, who often comes while the question of the first one is under way.
+    /// A second caller on this node, who often comes while the question of the first one is under way: as soon as anybody is told of a
+    /// record that this copy lacks, since only then can an answer be too old; else after the pause.
     async fn asks_meanwhile(self, log: ReplicatedLog, pause: Duration) {
-        let opening = self.opening();
-        rt::sleep(pause).await;
+        let (opening, told, end) = (self.opening(), self.truth.told(), rt::now() + pause);
+        while rt::now() < end && self.truth.told() <= told.max(log.last()) {
+            rt::sleep(ms(1)).await;
+        }
         let call = self.truth.now();
         if let Ok(latest) = log.latest().await {
             self.judge(self.truth.is_latest(opening, call, latest));
@@ -844,7 +847,7 @@ impl User {
             }
             let (call, read) = (self.truth.now(), self.truth.of(self.node, |it| it.read));
             if self.work.asks_twice() && !self.truth.is_over() {
-                let pause = self.work.rtt() * rng.below(20) as u32 / 10;
+                let pause = self.work.rtt() * rng.range(10, 29) as u32 / 10;
                 drop(rt::spawn(self.clone().asks_meanwhile(log.clone(), pause)));
             }
             // A barrier promises the same, and leaves records that no reader sees.

@@ -21,6 +21,8 @@ const BURST: usize = 40;
 const DRAIN: Duration = ms(12_000);
 /// Records of a stream that have none of its names: what all members append anyway, and a refusal for each call that was under way.
 const OTHERS: u64 = 200;
+/// Of the names of a stream, one in so many is repeated when that is over.
+const SAMPLE: usize = 64;
 
 impl Program {
     pub(super) async fn serves_crowds(&self, log: &ReplicatedLog) -> Ended {
@@ -110,14 +112,16 @@ impl Program {
     async fn streams(&self, log: &ReplicatedLog, time: Duration) -> Ended {
         let (end, before) = (rt::now() + time, log.status().committed);
         let (waiting, mut calls) = (Arc::new(()), Vec::new());
+        let mut names = Vec::new();
         let waits = || Arc::strong_count(&waiting) - 1;
         while rt::now() < end || waits() > BURST {
             self.judge(holds(rt::now() < end + DRAIN, || {
                 format!("drained: {} of {} appends wait, {DRAIN:?} after a cut", waits(), calls.len())
             }));
             for counted in vec![waiting.clone(); BURST] {
-                let number = self.book.open().number();
-                let call = self.clone().once(log.clone(), log.append_name(), number);
+                let (name, number) = (log.append_name(), self.book.open().number());
+                names.push((name, number));
+                let call = self.clone().once(log.clone(), name, number);
                 calls.push(rt::spawn(async move { call.await.map(|()| drop(counted)) }));
             }
             rt::sleep(LOOK).await;
@@ -126,6 +130,10 @@ impl Program {
         join(calls).await?;
         let took = log.status().committed - before;
         self.judge(holds(took <= count + OTHERS, || format!("drained: {count} appends took {took} records")));
+        // What may be repeated is, at every age: the leader has forgotten the older ones.
+        for (name, number) in names.into_iter().step_by(SAMPLE) {
+            self.clone().once(log.clone(), name, number).await?;
+        }
         Ok(())
     }
 }
