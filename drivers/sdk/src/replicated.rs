@@ -43,7 +43,7 @@ pub use operator::RemoteLog;
 const MAX_NAME: usize = 64;
 /// A member of which nothing is heard for so long counts as gone, unless the application says otherwise.
 const SILENCE: Duration = Duration::from_millis(1_450);
-/// After this time a node without a copy looks again who its peers are, and a wish that was not granted is said again.
+/// After this time a node that seeks its log looks again who its peers are, and a wish that was not granted is said again.
 const AGAIN: Duration = Duration::from_millis(500);
 /// Who has waited so long for a log to open says for what.
 const LONG: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ const LONG: Duration = Duration::from_secs(10);
 const FETCH: Duration = Duration::from_secs(60);
 /// What the voters say of their records has arrived in this time.
 const NEWS: Duration = Duration::from_secs(3);
-/// So many of its peers a node asks whether they have opened a name, before it founds a log by number, or if it sees no tags.
+/// So many of its peers a node asks whether they have opened a name, before it founds a log by number, or to find a leader without tags.
 const ASKED: usize = 32;
 
 impl Mesh {
@@ -300,7 +300,7 @@ impl ReplicatedLogBuilder {
             .ok_or_else(|| refuse("the node has no directory: start it with `dir`".into()))?;
         let folder = copies::folder_of(dir, &name);
         let named = match (&opening, voters) {
-            (Opening::Join(_), Voters::These(nodes)) => nodes,
+            (Opening::Join(_) | Opening::Restore, Voters::These(nodes)) => nodes,
             _ => Vec::new(),
         };
         // One that was dropped, or whose `open` was given up, has its files for a moment longer.
@@ -464,12 +464,15 @@ async fn tend(
             for id in &wanted {
                 ties.entry(*id).or_insert_with(|| mesh.tie(*id));
             }
-            // Without tags nothing else tells it of other voters, nor those of it.
-            let is_astray = node.hears.is_none() && status.log.is_some() && !status.is_current;
-            let seeks = status.log.is_none() && !wanted.is_empty() || is_astray;
+            // A leader comes to its voters, and to those whose tags it sees.
+            let is_sought = node.hears.is_some() && status.voters().any(|voter| voter == mesh.id());
+            let seeks = status.log.is_none() || !status.is_current && !is_sought;
             // Tags can be held back. A neighbour that has opened the name says so itself, and the others refuse the lane.
-            if status.log.is_none() && named.is_empty() || is_astray {
-                wanted.extend(node.hub.peers().iter().take(ASKED).map(|peer| peer.entity));
+            if seeks && (status.log.is_some() || named.is_empty()) {
+                let may_have_it =
+                    |id: &EntityId| status.log.is_none() || node.known.read(|known| known.node(id).is_none());
+                wanted
+                    .extend(node.hub.peers().iter().map(|peer| peer.entity).filter(may_have_it).take(ASKED));
             }
             group.want(wanted);
             if news.is_none() && witnessed.is_none() {
