@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use net_proto::storage::StoreOp;
 use net_sdk::fold::{Fold, Old};
 use net_sdk::log::Gone;
 use net_sim::plan::DiskFault;
@@ -235,4 +236,67 @@ fn no_snapshots_are_held_back_for_a_reader_that_has_lost_its_place_while_it_caug
     members(&mut all, 0, &[0, 1, 16]);
     all.run_for(secs(40));
     stays_small(&mut all);
+}
+
+fn wipe(all: &Machines, host: u32, folder: &str) {
+    let disk = all.world.disk(host, folder);
+    disk.names().into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+}
+
+/// Voter 0 alone has the state, and its disk does not give it. Voter 1 has lost its snapshot, and machine 2 is down and far behind.
+fn one_holder(all: &mut Machines, voters: &[u32]) {
+    let voters = Vec::from_iter(voters.iter().copied().map(id));
+    all.open(0..3, move |log| log.voters(voters.clone()).keep(KEEP));
+    let log = all.log(0);
+    all.on(0, async move { log.prefer(id(0)).await.unwrap() });
+    let state = compute::<Tally<false>>(all, 0);
+    all.log(2);
+    all.crash(2);
+    all.run_for(secs(3));
+    fill(all, 200);
+    all.on(0, async move { state.close().await });
+    all.run_for(secs(5));
+    all.crash(1);
+    wipe(all, 1, SNAPSHOTS);
+}
+
+fn come_back(all: &mut Machines, host: u32) {
+    all.start(host);
+    all.open([host], |log| log.keep(KEEP));
+    all.run_for(secs(10));
+}
+
+#[test]
+fn a_voter_that_is_behind_or_empty_does_not_count_as_having_the_state() {
+    for is_empty in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        one_holder(&mut all, &[0, 1, 2]);
+        all.world.disk(0, SNAPSHOTS).stall();
+        come_back(&mut all, 1);
+        let log = all.log(0);
+        let call = all.begin(0, async move { log.members([0, 1, 2].map(id)).await });
+        all.run_for(secs(10));
+        [RECORDS, SNAPSHOTS].into_iter().filter(|_| is_empty).for_each(|folder| wipe(&all, 2, folder));
+        come_back(&mut all, 2);
+        let why = all.end(&call).unwrap_err().to_string();
+        assert!(why.contains("may lack a snapshot"), "{why}");
+    }
+}
+
+#[test]
+fn a_member_that_lacks_the_state_itself_does_not_count_on_a_silent_voter() {
+    let mut all = Machines::new(&[""; 3]);
+    (0..3).for_each(|host| all.crash(host));
+    all.tune = |it| it.relay(false);
+    (0..3).for_each(|host| all.start(host));
+    one_holder(&mut all, &[0, 1]);
+    come_back(&mut all, 2);
+    all.crash(2);
+    wipe(&all, 2, SNAPSHOTS);
+    all.world.disk(0, SNAPSHOTS).stall();
+    all.world.partition(&[1], &[2], true);
+    [1, 2].into_iter().for_each(|host| come_back(&mut all, host));
+    let log = all.log(2);
+    let why = all.on(2, async move { log.members([0, 1].map(id)).await }).unwrap_err().to_string();
+    assert!(why.contains("may lack a snapshot"), "{why}");
 }

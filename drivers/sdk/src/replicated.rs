@@ -726,9 +726,7 @@ impl ReplicatedLog {
 
     /// Waits until a majority of the voters in this status is known to have the snapshots that it needs. One that is not heard may lack any.
     async fn until_fetched(&self, before: &Status) -> Result<(), LogError> {
-        let may_lack = |now: &Status| {
-            !now.folds.is_empty() || before.voters().any(|node| now.without_snapshot.contains(&node))
-        };
+        let may_lack = |now: &Status| !now.folds.is_empty() || !now.without_snapshot.is_empty();
         // Without word from a majority its status names no fold.
         let holds_any = self.shelf().is_some_and(Shelf::holds_any);
         if !holds_any && !may_lack(before) && !may_lack(&self.status())
@@ -737,8 +735,10 @@ impl ReplicatedLog {
             return Ok(());
         }
         let is_enough = |now: &Status| {
-            let whole =
-                now.members.iter().filter(|it| it.is_heard && !now.without_snapshot.contains(&it.node));
+            let whole = now
+                .members
+                .iter()
+                .filter(|it| it.is_heard && !it.has_lost_vote && !now.without_snapshot.contains(&it.node));
             2 * whole.filter(|it| before.voters().any(|node| node == it.node)).count()
                 > before.voters().count()
         };

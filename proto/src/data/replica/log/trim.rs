@@ -243,7 +243,7 @@ impl Replicated {
         snapshots.lacks(gone)
             || snapshots.lacks(self.mending.lost)
             || snapshots.may_lack(self.disk.hole) && !planted!(HoleForgotten)
-            || snapshots.is_outdone(self.last_missed())
+            || snapshots.is_outdone(snapshots.gap())
     }
 
     /// The last record for readers that is gone.
@@ -394,10 +394,11 @@ impl Replicated {
     fn say_what_it_holds(&mut self) {
         let Trimming { snapshots, room, said, open, .. } = &self.trimming;
         let Some(own) = snapshots.own() else { return };
-        let (lacks, gone) = (self.lacks_snapshot(), self.gone().max(self.disk.hole));
+        let lacks = self.lacks_snapshot();
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
-            // Who has not said what it holds may have the snapshot.
-            let lacks = lacks || !snapshots.has_heard(node) && own.iter().any(|saved| saved.needs(gone));
+            // Who has not said what it holds may have the snapshot, or have trimmed beyond the records here.
+            let lacks =
+                lacks || !snapshots.has_heard(node) && own.iter().any(|it| it.form != Form::Forgotten);
             let gap = snapshots.gap();
             if core::mem::replace(&mut other.told_lacks, (lacks, gap)) != (lacks, gap) {
                 let message = Message::Lacks(lacks, gap).bytes().into();
