@@ -384,6 +384,11 @@ impl Crew {
         names
     }
 
+    /// The files of a member that have snapshots, and are no notes.
+    pub fn snapshots(&self, node: u32) -> Vec<String> {
+        self.files(node, SNAPSHOTS, "").into_iter().filter(|file| file.contains('-')).collect()
+    }
+
     pub fn removes(&self, node: u32, which: &str, prefix: &str) {
         for file in self.files(node, which, prefix) {
             _ = self.folder(node, which).hold().run(StoreOp::Remove { file });

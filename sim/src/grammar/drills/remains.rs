@@ -4,7 +4,6 @@ use net_sdk::LogError;
 use net_sdk::fold::Fold;
 
 use super::crew::{ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
-use super::spoiled::snapshots;
 use super::tally::{APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -56,13 +55,13 @@ pub(super) fn between_two(crew: &mut Crew) -> Outcome<String> {
     // No snapshot has this one.
     crew.appends(3, Kind::Plain, 0)?;
     crew.closes(3)?;
-    let (had, files) = (crew.records.clone(), snapshots(crew, 3));
+    let (had, files) = (crew.records.clone(), crew.snapshots(3));
     (0..8).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
     crew.trim(&[1, 2])?;
     crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(100)));
     let (_calls, end) = (crew.begin_to_open(&[3], &|log| log)?, crew.world.now() + PATIENCE);
     let newer = loop {
-        if let Some(file) = snapshots(crew, 3).into_iter().find(|it| !files.contains(it)) {
+        if let Some(file) = crew.snapshots(3).into_iter().find(|it| !files.contains(it)) {
             break file;
         }
         crew.holds("healed: a snapshot comes", crew.world.now() < end)?;

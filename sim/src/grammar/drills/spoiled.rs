@@ -4,11 +4,6 @@ use super::crew::{Crew, DESK, KEEP, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
 use super::tally::{LENIENT, OLD, Tally};
 
-/// The files of a member that have snapshots, and are no notes.
-pub(super) fn snapshots(crew: &Crew, node: u32) -> Vec<String> {
-    crew.files(node, SNAPSHOTS, "").into_iter().filter(|file| file.contains('-')).collect()
-}
-
 fn flip(crew: &Crew, node: u32, file: &str) {
     let folder = crew.folder(node, SNAPSHOTS);
     let mut bytes = folder.content(file).unwrap_or_default();
@@ -43,12 +38,12 @@ pub(super) fn at_start(crew: &mut Crew) -> Outcome {
     let nodes = if is_only { &VOTERS[..] } else { &[2] };
     nodes.iter().try_for_each(|node| crew.stops(*node))?;
     nodes.iter().filter(|node| **node != 2).for_each(|node| crew.removes(*node, SNAPSHOTS, ""));
-    let files = snapshots(crew, 2);
+    let files = crew.snapshots(2);
     crew.folder(2, SNAPSHOTS).fail_reads(files.iter().cloned().collect());
     crew.open(nodes)?;
     crew.world.run_for(4 * WATCH)?;
     if is_only {
-        crew.equal("kept: a snapshot that cannot be read stays", snapshots(crew, 2), files)?;
+        crew.equal("kept: a snapshot that cannot be read stays", crew.snapshots(2), files)?;
         crew.stops(2)?;
         crew.folder(2, SNAPSHOTS).fail_reads([].into());
         crew.open(&[2])?;
@@ -61,7 +56,7 @@ pub(super) fn at_start(crew: &mut Crew) -> Outcome {
 /// Neither a caller nor a state gets the damaged one, and the member fetches a whole one.
 pub(super) fn when_asked(crew: &mut Crew) -> Outcome {
     at_rest(crew)?;
-    snapshots(crew, 2).iter().for_each(|file| flip(crew, 2, file));
+    crew.snapshots(2).iter().for_each(|file| flip(crew, 2, file));
     if crew.case(["a caller asks", "a state opens"]) == "a state opens" {
         crew.compute(&[2], LENIENT)?;
         crew.agree(&[2], &[])?;
@@ -80,7 +75,7 @@ pub(super) fn when_asked(crew: &mut Crew) -> Outcome {
 pub(super) fn when_replaced(crew: &mut Crew) -> Outcome {
     at_rest(crew)?;
     crew.compute(&[2], OLD)?;
-    let files = snapshots(crew, 2);
+    let files = crew.snapshots(2);
     if crew.case(["it is damaged", "it cannot be read"]) == "it is damaged" {
         files.iter().for_each(|file| flip(crew, 2, file));
     } else {
@@ -113,8 +108,7 @@ pub(super) fn in_recovery(crew: &mut Crew) -> Outcome {
     flip(crew, 3, &newer);
     if crew.case([false, true]) {
         let fold = newer.split('.').nth(1);
-        let earlier =
-            snapshots(crew, 3).into_iter().filter(|it| *it != newer && it.split('.').nth(1) == fold);
+        let earlier = crew.snapshots(3).into_iter().filter(|it| *it != newer && it.split('.').nth(1) == fold);
         crew.folder(3, SNAPSHOTS).fail_reads(earlier.collect());
         let (rule, call) =
             ("refused: a recovery that may cost a state", async move { remote.recover().await });
@@ -130,7 +124,7 @@ pub(super) fn in_recovery(crew: &mut Crew) -> Outcome {
 pub(super) fn unread_in_recovery(crew: &mut Crew) -> Outcome {
     at_rest(crew)?;
     VOTERS.into_iter().for_each(|node| crew.kills(node));
-    crew.folder(2, SNAPSHOTS).fail_reads(snapshots(crew, 2).into_iter().collect());
+    crew.folder(2, SNAPSHOTS).fail_reads(crew.snapshots(2).into_iter().collect());
     refusal(crew, 2, false)?;
     crew.folder(2, SNAPSHOTS).fail_reads([].into());
     alone(crew)
