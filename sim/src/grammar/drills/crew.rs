@@ -389,6 +389,14 @@ impl Crew {
         self.files(node, SNAPSHOTS, "").into_iter().filter(|file| file.contains('-')).collect()
     }
 
+    /// The last byte of such a file is wrong.
+    pub fn spoils(&self, node: u32, file: &str) {
+        let folder = self.folder(node, SNAPSHOTS);
+        let mut bytes = folder.content(file).unwrap_or_default();
+        bytes.iter_mut().rev().take(1).for_each(|byte| *byte ^= 1);
+        folder.put(file, &bytes);
+    }
+
     pub fn removes(&self, node: u32, which: &str, prefix: &str) {
         for file in self.files(node, which, prefix) {
             _ = self.folder(node, which).hold().run(StoreOp::Remove { file });

@@ -87,12 +87,7 @@ pub(super) fn snapshots(crew: &mut Crew) -> Outcome {
     }
     crew.world.run_for(WATCH)?;
     for node in hit {
-        let folder = crew.folder(*node, SNAPSHOTS);
-        for file in crew.files(*node, SNAPSHOTS, "") {
-            let mut bytes = folder.content(&file).unwrap_or_default();
-            bytes.iter_mut().rev().take(1).for_each(|byte| *byte ^= 1);
-            folder.put(&file, &bytes);
-        }
+        crew.files(*node, SNAPSHOTS, "").iter().for_each(|file| crew.spoils(*node, file));
     }
     crew.install(&[SPARE], OLD)?;
     crew.agree(&[SPARE], &[])
@@ -163,8 +158,7 @@ pub(super) fn folder_lost(crew: &mut Crew) -> Outcome {
     crew.copies(SNAPSHOTS, 1, DESK);
     crew.trim(&[1, 2])?;
     [2, 1].into_iter().for_each(|node| crew.kills(node));
-    let named =
-        |node| crew.files(node, SNAPSHOTS, "").into_iter().find(|it| it.contains('-')).unwrap_or_default();
+    let named = |node| crew.snapshots(node).into_iter().next().unwrap_or_default();
     let (file, older) = (named(1), crew.folder(DESK, SNAPSHOTS).content(&named(DESK)).unwrap_or_default());
     crew.removes(1, SNAPSHOTS, "");
     if crew.case(["it is empty", "its file has an older snapshot"]) != "it is empty" {

@@ -4,13 +4,6 @@ use super::crew::{Crew, DESK, KEEP, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
 use super::tally::{LENIENT, OLD, Tally};
 
-fn flip(crew: &Crew, node: u32, file: &str) {
-    let folder = crew.folder(node, SNAPSHOTS);
-    let mut bytes = folder.content(file).unwrap_or_default();
-    bytes.iter_mut().rev().take(1).for_each(|byte| *byte ^= 1);
-    folder.put(file, &bytes);
-}
-
 /// All voters have trimmed behind one snapshot, and no state is left that could make another.
 fn at_rest(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
@@ -56,7 +49,7 @@ pub(super) fn at_start(crew: &mut Crew) -> Outcome {
 /// Neither a caller nor a state gets the damaged one, and the member fetches a whole one.
 pub(super) fn when_asked(crew: &mut Crew) -> Outcome {
     at_rest(crew)?;
-    crew.snapshots(2).iter().for_each(|file| flip(crew, 2, file));
+    crew.snapshots(2).iter().for_each(|file| crew.spoils(2, file));
     if crew.case(["a caller asks", "a state opens"]) == "a state opens" {
         crew.compute(&[2], LENIENT)?;
         crew.agree(&[2], &[])?;
@@ -77,7 +70,7 @@ pub(super) fn when_replaced(crew: &mut Crew) -> Outcome {
     crew.compute(&[2], OLD)?;
     let files = crew.snapshots(2);
     if crew.case(["it is damaged", "it cannot be read"]) == "it is damaged" {
-        files.iter().for_each(|file| flip(crew, 2, file));
+        files.iter().for_each(|file| crew.spoils(2, file));
     } else {
         crew.folder(2, SNAPSHOTS).fail_reads(files.into_iter().collect());
     }
@@ -88,7 +81,7 @@ pub(super) fn when_replaced(crew: &mut Crew) -> Outcome {
 /// The newer snapshot was in the way of a recovery. Now that it is damaged, the one stands in that it had replaced.
 pub(super) fn before_recovery(crew: &mut Crew) -> Outcome {
     let newer = between_two(crew)?;
-    flip(crew, 3, &newer);
+    crew.spoils(3, &newer);
     if crew.case(["the copy is closed", "it is open"]) == "the copy is closed" {
         crew.recovers(3)?;
     } else {
@@ -105,7 +98,7 @@ pub(super) fn in_recovery(crew: &mut Crew) -> Outcome {
     let newer = between_two(crew)?;
     let (calls, remote) = (crew.begin_to_open(&[3], &|log| log)?, crew.remote(3)?);
     crew.world.run_for(WATCH)?;
-    flip(crew, 3, &newer);
+    crew.spoils(3, &newer);
     if crew.case([false, true]) {
         let fold = newer.split('.').nth(1);
         let earlier = crew.snapshots(3).into_iter().filter(|it| *it != newer && it.split('.').nth(1) == fold);
