@@ -8,7 +8,7 @@ use crate::log::LogError;
 impl ReplicatedLogBuilder {
     /// This member keeps this many bytes of the newest records, and removes older ones; unless set, it keeps everything. It removes whole
     /// files of a quarter of that size, from 64 KiB to 64 MiB, so it may take that much more. Up to a 16th of a file, or 64 KiB, may
-    /// be zeros, and counts, too. So does all else in the files: each commit, also that of a [`barrier`](ReplicatedLog::barrier) or of a refused condition, takes some
+    /// be zeros, and counts, too, once another file follows. So does all else in the files: each commit, also that of a [`barrier`](ReplicatedLog::barrier) or of a refused condition, takes some
     /// hundred bytes, so repeating those all the time removes the records of a log that rests. Members may differ, if each state is computed on
     /// one that trims: the others pass on no snapshots.
     ///

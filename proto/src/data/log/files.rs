@@ -15,7 +15,7 @@ use crate::storage::{StoreError, StoreOp, StoreResult, Stored, Ticket};
 
 /// Locked while somebody has the log open.
 const LOCK: &str = "lock";
-/// A file grows by so many zeros; by the second once it has as much, if that is little beside its size: zeros count as kept.
+/// A file grows by so many zeros; by the second once it has as much, if that is little beside its size: in older files zeros count as kept.
 const GROW: (u64, u64) = (64 << 10, 1 << 20);
 /// Keys of marks that keep files from being removed.
 const HOLD: &[u8] = b"hold:";
@@ -830,7 +830,7 @@ impl Files {
     /// What [`Self::oldest`] will be when all files are removed that are due now.
     pub fn oldest_to_stay(&self) -> u64 {
         let needed = [self.held, self.hold()].into_iter().flatten().fold(self.protected, u64::min);
-        let mut left: u64 = self.files.iter().map(|file| file.size).sum();
+        let mut left = self.kept_from(0);
         let is_due = |pair: &&[File]| {
             let [file, next] = pair else { return false };
             left -= file.size;
@@ -850,7 +850,13 @@ impl Files {
 
     /// Whether it has all that it is to keep without the oldest file.
     pub fn has_too_much(&self) -> bool {
-        self.files.iter().skip(1).map(|file| file.size).sum::<u64>() >= self.sizes.all
+        self.kept_from(1) >= self.sizes.all
+    }
+
+    /// Bytes of the files from this index on, without the zeros of the newest: those alone may be all that a small log is to keep.
+    fn kept_from(&self, index: usize) -> u64 {
+        let Some([older @ .., newest]) = self.files.get(index..) else { return 0 };
+        older.iter().map(|file| file.size).sum::<u64>() + newest.size.min(self.used)
     }
 
     /// Bytes that its files take on the disk.

@@ -685,6 +685,17 @@ fn a_limit_below_the_size_of_a_file_keeps_as_much_as_it_says() {
 }
 
 #[test]
+fn the_zeros_of_a_new_file_take_the_place_of_no_record() {
+    let mut disk = Disk::default();
+    let mut life = Life::whole(&mut disk, Sizes { file: 64 << 10, all: 64 << 10 });
+    for (size, oldest) in [(70_000, 1), (10, 1), (60_000, 1), (10_000, 2)] {
+        life.tail.append(&[alloc::vec![7; size]], None, 9).expect("there is room");
+        life.settle(&mut disk);
+        assert_eq!((life.files.oldest(), life.files.oldest_to_stay()), (oldest, oldest), "after {size}");
+    }
+}
+
+#[test]
 fn what_is_released_goes_however_small_the_log_is() {
     let mut disk = Disk::default();
     let mut life = Life::whole(&mut disk, SMALL);

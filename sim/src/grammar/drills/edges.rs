@@ -116,7 +116,7 @@ pub(super) fn sweep(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.rests(1)?;
     (0..250).try_for_each(|_| crew.appends(1, Kind::Plain, KEEP as usize).map(drop))?;
-    // It leaves room in its file for some commits, and the next file would be all that a member is to keep.
+    // It leaves room in its file for some commits, and the zeros of the next file are as many as a member is to keep.
     crew.appends(1, Kind::Marked, KEEP as usize - (8 << 10))?;
     let appends = crew.case([true, false]);
     for node in VOTERS.into_iter().filter(|_| appends) {
@@ -138,9 +138,7 @@ pub(super) fn sweep(crew: &mut Crew) -> Outcome {
     }
     crew.world.run_for(WATCH)?;
     let is_there = |node: &u32| crew.place(*node, &Kind::Marked.record(0)).is_some();
-    // After a torn write a copy begins that next file at once.
-    let undisturbed = if appends { &VOTERS[..2] } else { &VOTERS };
-    crew.holds("kept: the newest records stay", undisturbed.iter().all(is_there))
+    crew.holds("kept: the newest records stay", VOTERS.iter().all(is_there))
 }
 
 /// Member 3 comes back to keep everything, and so would miss files that it has not noted as removed.
