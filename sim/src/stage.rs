@@ -32,6 +32,11 @@ pub(crate) fn play(stage: Stage, f: impl FnOnce()) -> Watch {
     STAGE.take().map_or_else(|| Watch::new(None), |stage| stage.watch)
 }
 
+/// The time of the world, which no fault of a clock changes; 0 unless tasks run.
+pub(crate) fn now() -> Duration {
+    STAGE.with_borrow(|stage| Duration::from_nanos(stage.as_ref().map_or(0, |stage| stage.now)))
+}
+
 /// Shows something to the checkers, if tasks run.
 pub(crate) fn show(seen: &Seen<'_>) {
     STAGE.with_borrow_mut(|stage| {

@@ -63,7 +63,16 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     }
     if work.holds_states() {
         let go_on = |_: &World| truth.all(|it| it.holds_since.is_none_or(|held| held > since));
-        world.eventually(limit, "lent: that a state goes on while a reader keeps an earlier one", go_on)?;
+        let what = "lent: that a state goes on, also while a reader keeps an earlier one";
+        world.eventually(limit, what, go_on).map_err(|failure| {
+            let stands = |node: &u32| truth.of(*node, |it| it.holds_since.is_some_and(|held| held <= since));
+            let node = (0..work.nodes).find(stands);
+            blame(
+                failure,
+                "lent",
+                node.map(|it| (it, format!("its state is at {}", truth.of(it, |it| it.folded)))),
+            )
+        })?;
     }
     zones::spread(world, work, truth, limit)?;
     if work.is_crowded() {
@@ -79,13 +88,9 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     world.eventually(limit, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
     let left = end.saturating_sub(world.now());
     let are_through = |_: &World| truth.laggard().is_none();
-    world.eventually(left, "healed: that all have read everything", are_through).map_err(|failure| {
-        // Another rule may have ended the wait.
-        let Some((node, lacks)) = truth.laggard().filter(|_| failure.what.starts_with("healed")) else {
-            return failure;
-        };
-        Failure { node: Some(node), what: format!("{}; node {node} lags: {lacks}", failure.what), ..failure }
-    })?;
+    world
+        .eventually(left, "healed: that all have read everything", are_through)
+        .map_err(|failure| blame(failure, "healed", truth.laggard()))?;
     let has_all = |_: &World| truth.has_all_on_top(work);
     world.eventually(limit, "healed: that all have all events and tasks", has_all)?;
     rest(world, work, truth, limit)?;
@@ -97,6 +102,12 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
         world.eventually(limit, "healed: that all jobs are done, or dead letters", are_done)?;
     }
     Ok(())
+}
+
+/// Names the node for which this rule has waited in vain, and what that lacks; unless another rule has ended the wait.
+fn blame(failure: Failure, rule: &str, laggard: Option<(u32, String)>) -> Failure {
+    let Some((node, lacks)) = laggard.filter(|_| failure.what.starts_with(rule)) else { return failure };
+    Failure { node: Some(node), what: format!("{}; node {node} lags: {lacks}", failure.what), ..failure }
 }
 
 /// The last records reach everybody, though no others follow that would make up for a message which is missing.

@@ -4,11 +4,14 @@
 //! out what its copy has, and only so many jobs are on their way to a worker as it fetches ahead. That bounds what may come again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Weak};
 
+use net_proto::time::Duration;
 use net_sdk::ReplicatedLog;
 
 use crate::grammar::work::Verdict;
+use crate::stage;
 
 /// The names of the groups. Each has to do all jobs; some runs have only the first.
 pub(super) const GROUPS: [&str; 2] = ["workers", "auditors"];
@@ -19,10 +22,18 @@ pub(super) const fn is_hopeless(job: u64) -> bool {
 }
 
 /// A point in the order of all that happens here, and how far the log was committed then.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Default)]
 struct When {
     tick: u64,
     committed: u64,
+    /// Where the timeline has it.
+    at: Duration,
+}
+
+impl fmt::Debug for When {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "at {:?} (position {})", self.at, self.committed)
+    }
 }
 
 /// One life of a machine, in one group.
@@ -85,7 +96,8 @@ pub(super) struct Jobs {
 impl Jobs {
     fn tick(&mut self) -> When {
         let ends = self.copies.iter().filter_map(Weak::upgrade).map(|log| log.last());
-        self.now = When { tick: self.now.tick + 1, committed: ends.fold(self.now.committed, u64::max) };
+        let committed = ends.fold(self.now.committed, u64::max);
+        self.now = When { tick: self.now.tick + 1, committed, at: stage::now() };
         self.now
     }
 
@@ -213,7 +225,7 @@ impl Jobs {
             };
             let story = || {
                 format!(
-                    "group {group}, published {published:?}, got {when:?}, lenders {lenders:?}, {turns:?}"
+                    "group {group}, published {published:?}, got {when:?}\nlenders {lenders:?}, {turns:?}"
                 )
             };
             if let Some((finished, done)) =
