@@ -344,7 +344,7 @@ pub fn features(name: &str, nodes: u32, seed: u64) -> Vec<String> {
     match name {
         "replicas" => grammar::replicas::features(seed, nodes),
         "runbook" => grammar::runbook::features(seed),
-        "rush" => vec![grammar::runbook::rush::feature(seed)],
+        "rush" => grammar::runbook::rush::features(seed),
         _ => Vec::new(),
     }
 }

@@ -55,6 +55,7 @@ fn shape(plan: &mut Plan) {
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
+    has_all_machines(plan)?;
     live_with(plan, DELAY, procedures::run)
 }
 
@@ -79,6 +80,13 @@ fn draw(seed: u64, delay: u64) -> (Rng, LinkConfig, Shared) {
     let link = LinkConfig::delay(ms(magnitude(&mut rng, delay)));
     let book = Shared::draw(seed, &mut rng);
     (rng, link, book)
+}
+
+/// Else shrinking would report a smaller world than the one that has run.
+fn has_all_machines(plan: &Plan) -> Outcome {
+    let Plan { scenario, nodes, .. } = plan;
+    let what = format!("a plan of `{scenario}` has {MACHINES} nodes, not {nodes}");
+    (*nodes == MACHINES).then_some(()).ok_or(Failure { at: Duration::ZERO, node: None, what })
 }
 
 /// The operator does this work. Links take up to so many milliseconds.

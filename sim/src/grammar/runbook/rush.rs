@@ -71,10 +71,13 @@ const fn trial(seed: u64) -> usize {
     (seed % SEEDS) as usize % TRIALS.len()
 }
 
-/// The name of either; that of a drill with its case.
-pub fn feature(seed: u64) -> String {
-    let of_drill = |turn| format!("{}, case {}", drills::name(turn), turn % 2);
-    drill(seed).map_or_else(|| TRIALS[trial(seed)].0.into(), of_drill)
+/// The name of either, and once more with its case: so each has had a seed before any has a second one.
+pub fn features(seed: u64) -> Vec<String> {
+    let (name, case) = match drill(seed) {
+        Some(turn) => (drills::name(turn), turn % 2),
+        None => (TRIALS[trial(seed)].0, 0),
+    };
+    vec![name.into(), format!("{name}, case {case}")]
 }
 
 /// The faults of the runbook, in a fifth of the time of other runs.
@@ -92,6 +95,7 @@ fn shape(plan: &mut Plan) {
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
+    super::has_all_machines(plan)?;
     drill(plan.seed).map_or_else(|| super::live_with(plan, 5, run), |turn| drills::live(plan.seed, turn))
 }
 
