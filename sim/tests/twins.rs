@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use net_proto::storage::StoreOp;
 use net_sdk::channel::Item;
 use net_sdk::net::Hosting;
 use net_sdk::{Channel, Mesh, Net, ReplicatedLogBuilder, rt};
@@ -297,4 +298,23 @@ fn a_lone_stranger_serves_nobody_while_the_greater_side_has_no_leader() {
     publish(&mut all, 1, &real, &["real 1", "real 2", "real 3"]);
     all.run_for(secs(60));
     assert_eq!(*got.lock().unwrap(), ["real 1", "real 2", "real 3"]);
+}
+
+/// A node tells of 512 closed copies at most.
+#[test]
+fn logs_whose_folders_were_removed_do_not_hide_a_copy_that_is_left() {
+    let mut all = Machines::new(&[""; 2]);
+    let names = ["orders".into()].into_iter().chain((0..512).map(|hour| format!("hour-{hour}")));
+    for name in names {
+        let opening = all.node(0).log(&name).voters([id(0)]);
+        all.on(0, async move { opening.open().await.expect("it is founded").close().await });
+        let disk = all.world.disk(0, format!("node/net-logs/{name}"));
+        for file in disk.names().into_iter().filter(|_| name != "orders") {
+            disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+        }
+    }
+    all.run_for(secs(600));
+    let opening = all.node(1).log("orders").replicas(1);
+    let second = all.on(1, async move { rt::timeout(secs(100), opening.open()).await });
+    assert!(second.is_err(), "a second log: {second:?}");
 }

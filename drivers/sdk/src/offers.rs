@@ -24,6 +24,8 @@ const REPLICA: &str = "replica";
 pub(crate) const CLOSED: i64 = 2;
 /// No such copy is said once there are so many names: a node has 1,024 tags in all.
 const CROWD: usize = 512;
+/// Whenever so many more are closed, they are [in doubt](Offers::closed_in_doubt).
+const CLOSINGS: usize = CROWD / 16;
 
 /// What is offered.
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +114,8 @@ struct Said {
     names: BTreeMap<(String, u64), Option<i64>>,
     /// Copies of replicated logs that are not open. They give way to those that are.
     closed: BTreeSet<String>,
+    /// How many were closed since they were last in doubt.
+    closings: usize,
     parts: Vec<Part>,
     /// What no part has room for.
     waiting: Tags,
@@ -251,6 +255,7 @@ impl Offers {
         self.say(|said| {
             said.names.remove(&(name.into(), number));
             said.closed.insert(name.into());
+            said.closings += 1;
             BTreeSet::from([name.into()])
         });
     }
@@ -266,6 +271,16 @@ impl Offers {
     /// Whether it says that it has a copy of this name which is not open.
     pub(crate) fn has_closed(&self, name: &str) -> bool {
         self.said.lock().unwrap_or_else(PoisonError::into_inner).closed.contains(name)
+    }
+
+    /// Now and then all such copies, and else none. Those whose folders were removed must not take the places of others.
+    pub(crate) fn closed_in_doubt(&self) -> Vec<String> {
+        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        if said.closings < CLOSINGS {
+            return Vec::new();
+        }
+        said.closings = 0;
+        said.closed.iter().cloned().collect()
     }
 
     /// That copy is gone.

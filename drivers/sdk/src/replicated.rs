@@ -329,6 +329,7 @@ impl ReplicatedLogBuilder {
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how, found)
                 .await?;
         drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, dead, is_learner, group.clone())));
+        copies::review(&mesh);
         let (end, shelf) = (group.end(), snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
         if is_recovery {
             shelf.ask(Ask::Align(end));

@@ -83,14 +83,25 @@ pub(crate) async fn announce(mesh: &Mesh) {
     mesh.inner.replicas.find_closed(found);
 }
 
-/// Takes back what this node says of a closed copy if that has been removed.
-pub(super) async fn look_again(mesh: &Mesh, name: &str) {
-    let Some(dir) = mesh.inner.hosts.dir().filter(|_| mesh.inner.replicas.has_closed(name)) else { return };
+/// Takes back what this node says of these copies, if they are closed and have been removed.
+pub(super) async fn look_again(mesh: &Mesh, mut logs: Vec<String>) {
+    logs.retain(|name| mesh.inner.replicas.has_closed(name));
+    let Some(dir) = mesh.inner.hosts.dir().filter(|_| !logs.is_empty()) else { return };
     // To open the folder would make it.
     let Some(names) = names(mesh, dir) else { return };
     let until = mesh.inner.runtime.now() + LISTING;
-    if !names.iter().any(|other| other == name) || !has_records(mesh, &folder_of(dir, name), until).await {
-        mesh.inner.replicas.lose_closed(name);
+    for name in logs {
+        if !names.contains(&name) || !has_records(mesh, &folder_of(dir, &name), until).await {
+            mesh.inner.replicas.lose_closed(&name);
+        }
+    }
+}
+
+/// The same now and then for all, in a task of its own.
+pub(super) fn review(mesh: &Mesh) {
+    let (mesh, logs) = (mesh.clone(), mesh.inner.replicas.closed_in_doubt());
+    if !logs.is_empty() {
+        drop(rt::spawn_on(mesh.rt(), async move { look_again(&mesh, logs).await }));
     }
 }
 

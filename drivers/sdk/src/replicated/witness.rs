@@ -89,7 +89,7 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
     if !mesh.lets_host(by, name).await {
         return Word::default();
     }
-    copies::look_again(mesh, name).await;
+    copies::look_again(mesh, vec![name.into()]).await;
     let takes_part = open_copy(mesh, name).is_some() || mesh.inner.replicas.has_closed(name);
     let has_tag = is_announced(mesh, name, by);
     let mut notes = notes(mesh);
