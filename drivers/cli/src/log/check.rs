@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use net_proto::log::{Gone, Part};
+use net_proto::replica::REACHED;
 use serde_json::json;
 
 use super::reader::{Extent, Reader, failed};
@@ -58,6 +59,8 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     let log = Extent::known(folder)?;
     let progress = output.progress();
     let bar = progress.bytes("reading", log.bytes());
+    // Only the copy of a replicated log has one. It is read first, as the log may go on.
+    let note = fs::read(folder.join(REACHED)).unwrap_or_default();
     let mut reader = Reader::new(folder, None, false);
     let (mut records, mut lost, mut damage, mut holes) = (0, 0, Vec::new(), Vec::new());
     let torn = loop {
@@ -85,8 +88,10 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
         }
     };
     progress.clear();
-    if let Some(file) = torn {
-        let last = reader.at().saturating_sub(1);
+    let (last, is_short) = (reader.at().saturating_sub(1), reader.is_short_of(&note));
+    if is_short {
+        output.emit(&json!({"event": "short", "last": last}));
+    } else if let Some(file) = torn {
         output.emit(&json!({"event": "torn", "file": file, "last": last}));
         output.say(format!(
             "{} has unreadable bytes behind record {last}, where the log ends. That is normal while it is written, and after a crash. \
@@ -115,6 +120,12 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
         "event": "verified", "records": records, "lost": lost, "files": log.files.len(), "bytes": log.bytes(),
     }));
     output.say(format!("{} can be read.", several(records, "record")));
+    if is_short {
+        let what = format!("this copy ends with position {last}, and has lost what it had behind that");
+        return Err(Failure::new(Code::NotVerified, what).remedy(
+            "if the log has other voters, open it: the records come from them. Else use a backup, or the copy that has most",
+        ));
+    }
     if damage.is_empty() {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use net_proto::log::{Finding, Inspector};
+use net_proto::replica::is_cut_short;
 use net_proto::storage::{StoreError, StoreOp, Stored};
 
 use super::unusable;
@@ -41,6 +42,11 @@ impl Reader {
     /// Position of the next record.
     pub fn at(&self) -> u64 {
         self.inspector.at().unwrap_or(1)
+    }
+
+    /// At the end: as [`is_cut_short`].
+    pub fn is_short_of(&self, note: &[u8]) -> bool {
+        is_cut_short(note, &self.inspector)
     }
 
     /// The file that is read next, and from which byte on.

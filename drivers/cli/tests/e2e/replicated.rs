@@ -189,6 +189,26 @@ impl Site {
 }
 
 #[test]
+fn a_copy_that_has_lost_its_last_commits_is_not_verified() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    site.log(&invite, &["append", "orders"], "a\nb\n", 0);
+    one.kill();
+    let folder = site.path("one/net-logs/orders");
+    let verify = || {
+        let done = run(&["log", "verify", &folder, "--json"]);
+        (done.status.code(), told(&done).iter().any(|line| line["event"] == "short"))
+    };
+    assert_eq!(verify(), (Some(0), false));
+    for file in std::fs::read_dir(&folder).expect("a folder").flatten() {
+        if file.file_name().to_string_lossy().starts_with('0') {
+            std::fs::write(file.path(), "").expect("a file");
+        }
+    }
+    assert_eq!(verify(), (Some(5), true));
+}
+
+#[test]
 fn a_node_recovers_a_copy_that_does_not_open_and_restores_that_of_another() {
     let site = Site::new();
     let (one, invite) = site.keeper("one", &[]);

@@ -68,6 +68,11 @@ impl Inspector {
         self.files.iter().map(|name| (name.to_string(), name.first.max(1)))
     }
 
+    /// How far it has read whole commits: the number of the log, that of a file, and the offset in that.
+    pub(crate) fn reached(&self) -> Option<(u64, (u32, u64))> {
+        self.place.map(|(name, scan)| (name.log, (name.number, scan.end)))
+    }
+
     /// What it has to know next: the names in the log's folder, or a part of a file.
     pub fn ask(&self) -> StoreOp {
         match self.reading().filter(|_| self.is_listed) {

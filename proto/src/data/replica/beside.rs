@@ -11,11 +11,12 @@ use core::ops::Range;
 
 use super::message::MAX_MESSAGE;
 use crate::codec::Wire;
-use crate::log::{Content, Marks, Run};
+use crate::log::{Content, Inspector, Marks, Run};
 use crate::storage::{StoreError, StoreOp, StoreResult, Stored, Ticket};
 use crate::time::{Duration, Instant};
 
-const REACHED: &str = "reached";
+/// The file in the folder of a copy that says how far its commits have come.
+pub const REACHED: &str = "reached";
 /// While records come, the note is written so often.
 const EVERY: Duration = Duration::from_millis(100);
 /// Tickets from here on are not those of the log.
@@ -304,6 +305,13 @@ fn note_in(bytes: &[u8]) -> Option<(u64, (u32, u64))> {
     let log = u64::from_le_bytes(*rest.first_chunk::<8>()?);
     checked(log, REACHED, bytes)?;
     Some((log, (u32::from_le_bytes(*file), u64::from_le_bytes(*end))))
+}
+
+/// Whether a copy has lost its last commits, by what its file [`REACHED`] had before this inspector read the others to their end.
+pub fn is_cut_short(note: &[u8], inspector: &Inspector) -> bool {
+    note_in(note)
+        .zip(inspector.reached())
+        .is_some_and(|(noted, found)| noted.0 == found.0 && found.1 < noted.1)
 }
 
 fn patch_name(positions: Range<u64>) -> String {

@@ -49,6 +49,7 @@ use lead::{Flow, Lead};
 use pace::Pace;
 use read::Reading;
 
+pub use beside::{REACHED, is_cut_short};
 pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
 pub use lineage::Lineage;
