@@ -167,6 +167,23 @@ struct Recovery {
     has_all: bool,
     /// Where the last commit begins, and its bytes; none if there is nothing in it.
     last: (u64, Vec<u8>),
+    /// Where it begins, and its marks, if its records are the first ones that a newer file hides: then it may have failed.
+    doubted: Option<(u64, Marks)>,
+}
+
+impl Recovery {
+    /// Takes the marks of the commit at this offset.
+    fn take(&mut self, offset: u64, marks: Marks) {
+        self.has_all |= offset == 0;
+        for (key, value) in marks {
+            // One that was taken away hides those of older files, if they are read.
+            if value.is_empty() && self.has_all {
+                self.marks.remove(&key);
+            } else {
+                self.marks.insert(key, value);
+            }
+        }
+    }
 }
 
 /// The files of a log among these names, the newest last.
@@ -399,7 +416,7 @@ impl Files {
 
     fn recover(&mut self, index: usize) {
         let (scan, marks, last) = (Scan::default(), Marks::new(), (0, Vec::new()));
-        self.look_for(Recovery { index, scan, marks, has_all: false, last });
+        self.look_for(Recovery { index, scan, marks, has_all: false, last, doubted: None });
     }
 
     fn look_for(&mut self, recovery: Recovery) {
@@ -425,25 +442,22 @@ impl Files {
                 if *content != Content::default() {
                     recovery.last.1.extend_from_slice(source.part(*offset, recovery.scan.end));
                 }
+                // Nothing follows one that has failed.
+                recovery.doubted.take().into_iter().for_each(|(at, marks)| recovery.take(at, marks));
             }
             match step {
-                // It failed, and a newer file hides its records. Its marks may speak of them.
-                Step::Found(Found { first, content, .. })
-                    if limit == Some(first) && !content.runs.is_empty() => {}
+                // Its marks may speak of records that are hidden.
+                Step::Found(Found { offset, first, content })
+                    if limit == Some(first) && !content.runs.is_empty() =>
+                {
+                    recovery.doubted = Some((offset, content.marks));
+                }
                 Step::Found(Found { offset, first, content }) => {
                     if is_newest {
                         self.next = self.next.max(first.saturating_add(content.records()));
                         self.is_sealed = content.runs.is_empty();
                     }
-                    recovery.has_all |= offset == 0;
-                    for (key, value) in content.marks {
-                        // One that was taken away hides those of older files, if they are read.
-                        if value.is_empty() && recovery.has_all {
-                            recovery.marks.remove(&key);
-                        } else {
-                            recovery.marks.insert(key, value);
-                        }
-                    }
+                    recovery.take(offset, content.marks);
                 }
                 Step::More => return self.look_for(recovery),
                 Step::Newer => return self.fail(FilesError::Newer(name.to_string())),

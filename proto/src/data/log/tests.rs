@@ -768,6 +768,23 @@ fn nothing_goes_that_a_hold_on_the_disk_needs() {
     }
 }
 
+/// The commit whose records are replaced is the only one with that mark, and the file that replaces them stays empty.
+#[test]
+fn a_crash_while_records_are_replaced_takes_no_older_mark() {
+    let mut disk = Disk::default();
+    let mut life = Life::whole(&mut disk, Sizes { file: 400, all: 1 });
+    assert!(life.files.mark(b"old", b"x"));
+    for size in [500, 10] {
+        life.tail.append(&[alloc::vec![7; size]], None, 9).expect("there is room");
+        life.settle(&mut disk);
+    }
+    assert!(life.files.oldest() == 2 && life.files.mark(b"new", b"y"));
+    life.settle(&mut disk);
+    disk.files.insert(Name { number: 3, first: 2, log: life.files.log() }.to_string(), Held::default());
+    let life = Life::whole(&mut disk, SMALL);
+    assert_eq!([b"old", b"new"].map(|key| life.files.marked(key)), [Some(&b"x"[..]), Some(b"y")]);
+}
+
 #[test]
 fn a_full_disk_gets_room_from_what_may_go() {
     let mut disk = Disk::default();
