@@ -234,6 +234,7 @@ bugs! {
     OpeningsPileUp: "a leader appends what each new opening of a member submits, though nothing is committed",
     LearnerAwaited: "a voter that has missed records goes on only when it has a snapshot which a learner alone holds",
     HoleForgotten: "a new voter that has got past a lost record does not say that it lacks the snapshot with that",
+    FirstFileKept: "a copy whose first file is emptied takes the snapshots beside that into another log",
     SnapshotUnawaited: "a change of the voters is done though the new ones lack a snapshot",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",

@@ -548,17 +548,18 @@ impl Replicated {
         if self.disk.files.marked(log::REPLICA).is_some_and(Kept::is_newer) {
             return Err(Failure::Newer);
         }
-        let is_begun = self.disk.files.next() > 1;
+        let has_files = self.disk.files.log() != self.random.max(1);
+        let is_begun = if planted!(FirstFileKept) { self.disk.files.next() > 1 } else { has_files };
         let found = self.disk.opened().or_else(|Unsound| self.begin_to_rebuild().map(Some))?;
         match (found, &self.opening) {
-            // Only a copy has a note. A crash has left a new file without its first commit, and the older ones are lost.
+            // Only a copy has a note, and no commit is left of it. It may join another log now, so its snapshots must not fit the next files.
             (None, Opening::Join(_)) if is_begun && self.beside.has_note => {
                 self.disk.files.discard(self.random.max(1));
                 Ok(())
             }
             (None, _) if is_begun && !self.beside.has_note => {
-                let has_records = self.disk.files.oldest() < self.disk.files.next();
-                Err(if has_records { Failure::NotReplicated } else { Failure::Damaged })
+                let has_commit = self.disk.files.reached() > (0, 0);
+                Err(if has_commit { Failure::NotReplicated } else { Failure::Damaged })
             }
             (None, Opening::Recover | Opening::Restore) => Err(Failure::Empty),
             // Before it promises anything. Else a loss of power could leave all copies without one, and so without a vote.

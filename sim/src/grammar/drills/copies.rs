@@ -7,7 +7,7 @@ use net_sdk::{CallError, RemoteLog, rt};
 use super::crew::{
     ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
-use super::tally::{APART, Kind, OLD};
+use super::tally::{APART, Kind, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -385,4 +385,39 @@ pub(super) fn restore_given_up(crew: &mut Crew) -> Outcome {
     crew.have_opened(&[3], &again)?;
     crew.latest(2)?;
     crew.has_all(2)
+}
+
+/// Its snapshot has records that the recovery has lost, and others get their positions. If its note is gone, too, it does not open.
+pub(super) fn emptied(crew: &mut Crew) -> Outcome {
+    crew.found(1 << 30)?;
+    crew.compute(&[1], OLD)?;
+    let last = crew.appends(1, Kind::Plain, 0)?;
+    crew.latest(3)?;
+    crew.closes(3)?;
+    (0..20).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.holds("error: a state that is closed leaves a snapshot", !crew.snapshots(1).is_empty())?;
+    [1, 2].into_iter().for_each(|node| crew.kills(node));
+    for file in crew.files(1, RECORDS, "0") {
+        crew.folder(1, RECORDS).put(&file, &[]);
+    }
+    if crew.case([false, true]) {
+        crew.removes(1, RECORDS, "reached");
+        let call = crew.builder(1)?.open();
+        return crew.fails(1, "told: a copy is damaged", call, is(ReplicaFailure::Damaged));
+    }
+    crew.records.retain(|position, _| *position <= last);
+    crew.recovers(3)?;
+    for _ in 0..30 {
+        crew.appends(3, Kind::Bold, 0)?;
+    }
+    crew.open(&[1])?;
+    crew.world.run_for(WATCH)?;
+    let remote = crew.remote(3)?;
+    let given =
+        crew.does(DESK, "state: a caller asks", async move { remote.snapshot::<Tally<OLD>>().await })?;
+    crew.equal("state: nobody has made a snapshot of the new log", given.map(|it| it.0.applied), None)?;
+    crew.compute(&[1, 3], OLD)?;
+    crew.agree(&[1, 3], &[Kind::Bold])
 }

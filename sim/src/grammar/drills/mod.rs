@@ -182,6 +182,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a learner that sees no tags has an old list, or none", returns::loner),
     ("a record is damaged on disks that have only their reserve left", room::patch),
     ("one election follows another on such disks", room::elections),
+    ("a copy whose only file is emptied joins a recovered log", copies::emptied),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
