@@ -13,6 +13,7 @@ mod drills;
 pub mod replicas;
 pub mod runbook;
 mod user;
+mod visitor;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};

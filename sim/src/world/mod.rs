@@ -502,6 +502,7 @@ impl World {
     }
 
     /// Runs until `done` says so, looking once a simulated millisecond, and before a second without events; fails after `limit`.
+    /// In a world that rests it may so return up to a second after that has become true.
     pub fn eventually(
         &mut self,
         limit: Duration,

@@ -3,7 +3,7 @@
 use net_sdk::fold::Fold;
 use net_sdk::log::{Entry, Start};
 
-use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{Kind, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -23,6 +23,35 @@ pub(super) fn majority(crew: &mut Crew) -> Outcome {
         crew.folder(stalled[0], RECORDS).go_on();
         crew.succeeds(&format!("available: a receipt with {} of {count} disks", half + 1), &calls[0])?;
         stalled.iter().for_each(|node| crew.folder(*node, RECORDS).go_on());
+    }
+    Ok(())
+}
+
+/// The same for trimming: no record goes before that disk has the snapshot, and no further one is waited for.
+pub(super) fn snapshots(crew: &mut Crew) -> Outcome {
+    let (all, maker) = ([1, 2, 3, 4, 5], crew.case([1, 2]));
+    crew.found(KEEP)?;
+    crew.open(&all[3..])?;
+    crew.compute(&[maker], OLD)?;
+    for count in 2..=all.len() {
+        crew.names(&all[..count])?;
+        crew.elects(1)?;
+        let mut voters = all[..count].to_vec();
+        voters.swap(0, maker as usize - 1);
+        let (half, stalled) = (count / 2, &voters[count / 2..]);
+        stalled.iter().for_each(|node| crew.folder(*node, SNAPSHOTS).stall());
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.latest(maker)?;
+        let file = crew.files(maker, RECORDS, "0").pop().unwrap_or_default();
+        (0..2).try_for_each(|_| crew.floods(1))?;
+        let is_there = crew.files(maker, RECORDS, "0").contains(&file);
+        crew.holds(
+            &format!("covered: records stay while {half} of {count} voters have a snapshot"),
+            is_there,
+        )?;
+        crew.folder(stalled[0], SNAPSHOTS).go_on();
+        crew.trim(&[maker])?;
+        stalled.iter().for_each(|node| crew.folder(*node, SNAPSHOTS).go_on());
     }
     Ok(())
 }

@@ -183,6 +183,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a record is damaged on disks that have only their reserve left", room::patch),
     ("one election follows another on such disks", room::elections),
     ("a copy whose only file is emptied joins a recovered log", copies::emptied),
+    ("one snapshot is missing for a majority", edges::snapshots),
+    ("machines lose their power just as a vote is given or taken", walks::changes),
+    ("each call from elsewhere meets each guard", outdated::calls),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

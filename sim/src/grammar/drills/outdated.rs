@@ -6,7 +6,8 @@ use net_sdk::net::{EventHost, Item, SdkError};
 use net_sdk::{Guard, Net, Right, rt};
 
 use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, WATCH};
-use super::tally::Kind;
+use super::tally::{Kind, OLD, Tally};
+use crate::grammar::visitor::tries;
 use crate::grammar::work::ms;
 
 const BUS: &str = "bus";
@@ -33,6 +34,25 @@ pub(super) fn right(crew: &mut Crew) -> Outcome {
     guard(crew, Guard::default())?;
     crew.latest(banned)?;
     crew.holds("healed: with the right it gets that record", place(crew).is_some())
+}
+
+/// The leader, or a follower, keeps one right after the other from the desk. Few seeds of the runbook come to that procedure.
+pub(super) fn calls(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let (node, ids, nobody) = (crew.case([1, 2]), VOTERS.map(|node| crew.id(node)), crew.id(DESK));
+    let (mesh, remote) = (crew.mesh(node)?, crew.remote(node)?);
+    for right in [Some(Right::Read), Some(Right::Write), Some(Right::Force), Some(Right::Host), None] {
+        let guard = right.map(|right| ids.into_iter().fold(Guard::new([right]), Guard::by));
+        let (mesh, log) = (mesh.clone(), crew.log(node));
+        let name = crew.does(node, &format!("error: {right:?} is guarded"), async move {
+            mesh.guard(LOG, guard.unwrap_or_default()).await.map(|_| log.append_name())
+        })?;
+        let records = [(); 2].map(|()| Kind::Plain.record(0));
+        let call = tries::<Tally<OLD>>(remote.clone(), right, name, records, nobody);
+        crew.does(DESK, "rights: each call takes its own", call)?;
+    }
+    Ok(())
 }
 
 fn may_host(crew: &mut Crew, node: u32, ttl: Duration) -> Outcome {

@@ -81,7 +81,13 @@ pub(super) fn unseen(crew: &mut Crew) -> Outcome {
     while crew.files(1, RECORDS, "0").first() <= first.as_ref() {
         crew.holds("room: a log that only refuses records is trimmed", crew.world.now() < ms(100_000))?;
         let log = crew.log(1);
-        let refused = async move { log.append_if(u64::MAX, "")?.await };
+        // Several in a row: the end of a call may be seen only at the next event, which is up to a second later.
+        let refused = async move {
+            for _ in 0..15 {
+                _ = log.append_if(u64::MAX, "")?.await;
+            }
+            log.append_if(u64::MAX, "")?.await
+        };
         crew.fails(1, "condition: one that cannot hold fails", refused, |why| {
             matches!(why, LogError::Refused(Refused::Changed(_)))
         })?;

@@ -6,7 +6,7 @@ use std::mem::replace;
 use net_proto::time::Duration;
 use net_sdk::ReplicatedLog;
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
@@ -211,4 +211,48 @@ pub(super) fn fork(crew: &mut Crew) -> Outcome {
     crew.has_all(1)?;
     crew.records = theirs;
     crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+/// In each step one member gets a vote or loses it, often the leader. As soon as that has the list, the power of the others fails, and
+/// perhaps then its own. Any that are a majority of both lists go on.
+pub(super) fn changes(crew: &mut Crew) -> Outcome {
+    let (all, is_leader_hit) = ([1, 2, 3, SPARE], crew.case([false, true]));
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    let mut old = VOTERS.to_vec();
+    for _ in 0..STEPS / 2 {
+        old.sort_by_cached_key(|_| crew.rng.u64());
+        let (leader, mut new) = (old[0], old.clone());
+        crew.elects(leader)?;
+        match all.into_iter().find(|node| !old.contains(node)) {
+            Some(node) if old.len() == 1 || crew.rng.chance(500_000) => new.push(node),
+            _ => _ = new.remove(usize::from(crew.rng.chance(250_000))),
+        }
+        crew.notes(format!("{leader} leads {old:?}, and asks for {new:?}"));
+        let (log, ids) = (crew.log(leader), Vec::from_iter(new.iter().map(|node| crew.id(*node))));
+        let (asker, count) = (log.clone(), old.len());
+        let call = crew.begins(leader, async move { asker.members(ids).await });
+        let has_list = |_: &_| log.status().voters().count() != count;
+        crew.world.eventually(PATIENCE, "asked: that the voters change", has_list)?;
+        let mut hit = Vec::from_iter(all.into_iter().filter(|node| *node != leader));
+        hit.iter().for_each(|node| crew.kills(*node));
+        crew.world.run_for(ms(100))?;
+        if is_leader_hit {
+            crew.kills(leader);
+            hit.push(leader);
+        }
+        hit.sort_by_cached_key(|_| crew.rng.u64());
+        let can_spare = |node: &u32| [&old, &new].iter().all(|it| it.len() >= 3 || !it.contains(node));
+        let away = hit.iter().position(can_spare).map(|at| hit.remove(at));
+        crew.open(&hit)?;
+        crew.appends(hit[0], Kind::Plain, 0)?;
+        crew.open(away.as_slice())?;
+        if !is_leader_hit {
+            // It fails if the leader was replaced before it had passed the change on.
+            _ = crew.ends("asked: a change of the voters ends", &call)?;
+        }
+        crew.names(&new)?;
+        old = new;
+    }
+    all.into_iter().try_for_each(|node| crew.latest(node).and_then(|_| crew.has_all(node)))
 }

@@ -1,13 +1,12 @@
 //! Each call of a node without a copy against each right: it is refused exactly if its page says that it takes that one. And a
 //! member that loses its right.
 
-use net_sdk::call::Cause;
-use net_sdk::log::AppendName;
-use net_sdk::{CallError, EntityId, RemoteLog, Right};
+use net_sdk::Right;
 
 use super::ledger::{self, Ledger};
 use super::operator::{Operator, Outcome, holds};
-use crate::grammar::work::{Verdict, ms};
+use crate::grammar::visitor::tries;
+use crate::grammar::work::ms;
 
 /// A member keeps one right after the other from the operator, and then none any more.
 pub(super) fn guard(op: &mut Operator, node: u32) -> Outcome<bool> {
@@ -17,7 +16,9 @@ pub(super) fn guard(op: &mut Operator, node: u32) -> Outcome<bool> {
         guards(op, node, right)?;
         let records = [(); 2].map(|()| ledger::record(1, op.book.open().number(), 0));
         let nobody = op.book.id(super::DESK);
-        let calls = move |log| async move { Ok::<_, ()>(tries(log, right, name, records, nobody).await) };
+        let calls = move |log| async move {
+            Ok::<_, ()>(tries::<Ledger<1>>(log, right, name, records, nobody).await)
+        };
         // A fault may keep it from connecting.
         let verdict = op.calls(node, calls)?.unwrap_or(Ok(()));
         op.judge(verdict)?;
@@ -50,44 +51,4 @@ fn guards(op: &mut Operator, node: u32, right: Option<Right>) -> Outcome {
         let is_so = op.status(node).is_some() && op.book.of(node, |it| it.report.guarded == right);
         holds(is_so, || format!("rights: {node} does not guard {right:?}"))
     })
-}
-
-async fn tries(
-    log: RemoteLog,
-    guarded: Option<Right>,
-    name: AppendName,
-    [one, other]: [Vec<u8>; 2],
-    nobody: EntityId,
-) -> Verdict {
-    let lacks = |right| guarded == Some(right) || guarded == Some(Right::Host);
-    let takes = |right, call: &str, error: Option<CallError>| {
-        let is_right = match error.as_ref().map(CallError::cause) {
-            Some(Cause::NotAllowed) => lacks(right),
-            None | Some(Cause::Refused(..)) => !lacks(right),
-            // A fault has come in between.
-            Some(_) => true,
-        };
-        let answer = error.map_or_else(|| "Ok".into(), |error| error.to_string());
-        holds(is_right, || {
-            format!("rights: `{call}` takes {right:?}, and without {guarded:?} says: {answer}")
-        })
-    };
-    takes(Right::Host, "status", log.status().await.err())?;
-    takes(Right::Read, "last", log.last().await.err())?;
-    takes(Right::Read, "latest", log.latest().await.err())?;
-    takes(Right::Read, "read", log.read(1).await.err())?;
-    takes(Right::Read, "snapshot", log.snapshot::<Ledger<1>>().await.err())?;
-    takes(Right::Write, "append_name", log.append_name().await.err())?;
-    takes(Right::Write, "append_all", log.append_all(&[one]).await.err())?;
-    takes(Right::Write, "append_once", log.append_once(name, &[other]).await.err())?;
-    // These would change the log if they were allowed.
-    if lacks(Right::Host) {
-        takes(Right::Host, "elect", log.elect(nobody).await.err())?;
-        takes(Right::Host, "prefer", log.prefer(nobody).await.err())?;
-        takes(Right::Host, "members", log.members([]).await.err())?;
-    }
-    if lacks(Right::Force) {
-        takes(Right::Force, "recover", log.recover().await.err())?;
-    }
-    Ok(())
 }
