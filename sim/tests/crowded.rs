@@ -141,3 +141,46 @@ fn a_member_that_restarts_while_disks_wait_for_the_snapshots_of_its_events_lets_
         assert!(said.get("chan:plant").is_some(), "it serves again");
     }
 }
+
+/// The program of the member appends again as soon as there is room.
+#[test]
+fn a_node_without_a_copy_appends_beside_a_busy_member() {
+    let mut all = Machines::apart(&[""; 4], |_, _| MS * 10);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(8 << 20));
+    let log = all.log(0);
+    all.begin(0, async move {
+        let mut receipts = VecDeque::new();
+        loop {
+            match log.append([7; 4_000]) {
+                Ok(receipt) => receipts.push_back(receipt),
+                Err(_) => _ = receipts.pop_front().expect("some wait").await.expect("it is committed"),
+            }
+        }
+    });
+    all.run_for(MS * 300);
+    let mesh = all.node(3);
+    all.on(3, async move {
+        let log = mesh.connect(id(0)).await.expect("it is there").log("orders");
+        log.append_all(&[[1; 4_000]]).await.expect("there is room");
+        let name = log.append_name().await.expect("it has a leader");
+        log.append_once(name, &[[2; 4_000]]).await.expect("there is room");
+    });
+}
+
+#[test]
+fn the_room_of_such_nodes_has_its_limit() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let (log, mesh) = (all.log(0), all.node(3));
+    [1, 2].into_iter().for_each(|host| all.crash(host));
+    all.on(0, async move { while log.append([7; 4_000]).is_ok() {} });
+    let are_refused = all.on(3, async move {
+        let (log, mut found) = (mesh.connect(id(0)).await.expect("it is there").log("orders"), Vec::new());
+        for _ in 0..3 {
+            let error = log.append_all(&[vec![1; 600 << 10]]).await.expect_err("there is no majority");
+            found.push(error.ran() == net_proto::rpc::Ran::Yes);
+        }
+        found
+    });
+    assert_eq!(are_refused, [false, false, true]);
+}

@@ -168,13 +168,21 @@ pub struct Log(Arc<Handle>);
 
 struct Handle {
     shared: Arc<Shared>,
-    /// See [`Log::guest`].
-    is_guest: bool,
+    role: Role,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Owner,
+    /// See [`Log::guest`],
+    Guest,
+    /// and [`Log::for_caller`].
+    Caller,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        if !self.is_guest {
+        if self.role == Role::Owner {
             self.shared.close();
         }
     }
@@ -384,7 +392,7 @@ impl Log {
             task
         };
         runtime.serve(NAME, task);
-        Ok(Self(Arc::new(Handle { shared, is_guest: false })))
+        Ok(Self(Arc::new(Handle { shared, role: Role::Owner })))
     }
 
     /// A log in memory that keeps about so many bytes of its newest records.
@@ -394,13 +402,19 @@ impl Log {
         let (bell, state) = (Bell::default(), Mutex::new(State::new(tail)));
         Self(Arc::new(Handle {
             shared: Arc::new(Shared { runtime, number: random, folder: None, bell, state }),
-            is_guest: false,
+            role: Role::Owner,
         }))
     }
 
     /// The same log, for work that is to end when all others have dropped it: neither this nor its clones keep it open.
     pub fn guest(&self) -> Self {
-        Self(Arc::new(Handle { shared: self.0.shared.clone(), is_guest: true }))
+        Self(Arc::new(Handle { shared: self.0.shared.clone(), role: Role::Guest }))
+    }
+
+    /// The same for appends that another node asks for. A replicated log has some room that only these get: such a caller would never find
+    /// any beside a program that appends as soon as there is some.
+    pub fn for_caller(&self) -> Self {
+        Self(Arc::new(Handle { shared: self.0.shared.clone(), role: Role::Caller }))
     }
 
     /// Takes records, all or none, which are written together. With `after` only if that is the position of the last record
@@ -428,11 +442,12 @@ impl Log {
         if state.is_full {
             return Err(LogError::NoRoom);
         }
+        let role = self.0.role;
         let (position, sequence) = match (&mut state.desk, how) {
             (None, _) => (state.tail.append(records, after, now)?, None),
             (Some(desk), _) if records.is_empty() => (0, Some(desk.taken)),
-            (Some(desk), How::Plain) => (0, Some(desk.append(records, after, None, now)?)),
-            (Some(desk), How::Named(name)) => (0, Some(desk.append(records, after, Some(name), now)?)),
+            (Some(desk), How::Plain) => (0, Some(desk.append(records, after, None, role, now)?)),
+            (Some(desk), How::Named(name)) => (0, Some(desk.append(records, after, Some(name), role, now)?)),
             (Some(desk), How::Beside) => (0, Some(desk.append_beside(records, now)?)),
         };
         if let (Some(desk), Some(sequence)) = (&mut state.desk, sequence) {

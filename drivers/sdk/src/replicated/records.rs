@@ -181,7 +181,7 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Append(records) if records.is_empty() => Answer::Position(log.last()),
         Asked::Append(records) => {
             are_no_events(&records)?;
-            let receipt = log.append_all(&records)?;
+            let receipt = log.inner().for_caller().append(&records, None)?;
             let outcome = rt::first(receipt, time_is_over).await;
             appended(outcome)?
         }
@@ -194,8 +194,9 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
             Answer::Name(log.append_name())
         }
         Asked::Once(name, records) => {
-            let appending = log.append_once(name, &records);
-            let outcome = rt::first(appending, time_is_over).await;
+            are_no_events(&records)?;
+            let shared = log.inner().for_caller();
+            let outcome = rt::first(shared.append_once(name, &records), time_is_over).await;
             appended(outcome)?
         }
     })

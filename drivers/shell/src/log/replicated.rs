@@ -25,7 +25,7 @@ use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
 
 use super::once::Names;
-use super::{Handle, Log, LogError, NAME, Over, RECENT, Shared, State};
+use super::{Handle, Log, LogError, NAME, Over, RECENT, Role, Shared, State};
 use crate::bell::{Bell, lock};
 use crate::hub::{Control, Planes};
 use crate::ports::Feed;
@@ -38,6 +38,8 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// So many appends with a condition or a name may wait. Each is a run of its own, which takes some 128 bytes however small its records are.
 const CONDITIONS: usize = MAX_WAITING / 128;
+/// Appends of [callers](Log::for_caller) are taken beyond the limit of the others while those have fewer bytes than this.
+const FOR_CALLERS: usize = MAX_WAITING / 4;
 
 /// Which replicated log is opened, and how.
 #[derive(Clone, Debug)]
@@ -72,6 +74,8 @@ pub(super) struct Desk {
     /// Those whose outcome is not known: a range for each time that the copy has missed records.
     unknown: Vec<Range<u64>>,
     conditions: Conditions,
+    /// Appends of callers that were taken beyond the limit: the last sequence of each, and its bytes.
+    beyond: VecDeque<(u64, usize)>,
     /// The rest of the last batch, for which the copy has had no room.
     ready: VecDeque<Submission>,
     pub(super) names: Names,
@@ -137,20 +141,35 @@ impl Desk {
         records: &[R],
         after: Option<u64>,
         name: Option<u64>,
+        role: Role,
         now: u64,
     ) -> Result<u64, Refused> {
         if after.is_some() && self.conditions.len() + self.ready.len() >= CONDITIONS {
             return Err(Refused::Full);
         }
         let first = self.outbox.last() + 1;
-        let last = self.outbox.append(records, None, now)?;
+        let last = match self.outbox.append(records, None, now) {
+            Err(Refused::Full) if role == Role::Caller => self.append_beyond(records, now)?,
+            last => last?,
+        };
         self.conditions.extend(after.map(|after| (first, (records.len() as u32, after, name))));
         name.into_iter().for_each(|name| self.names.submitted(name));
         self.outcomes.insert(last, None);
         Ok(last)
     }
 
-    /// The same, as [`Tail::append_beside`] does.
+    fn append_beyond<R: AsRef<[u8]>>(&mut self, records: &[R], now: u64) -> Result<u64, Refused> {
+        let settled = self.settled();
+        self.beyond.retain(|(last, _)| *last > settled);
+        if self.beyond.iter().map(|(_, bytes)| bytes).sum::<usize>() >= FOR_CALLERS {
+            return Err(Refused::Full);
+        }
+        // Each record counts as much as a run of its own.
+        let bytes = records.iter().map(|record| record.as_ref().len() + 128).sum();
+        self.outbox.append_beside(records, now).inspect(|last| self.beyond.push_back((*last, bytes)))
+    }
+
+    /// As [`Self::append`], in the way of [`Tail::append_beside`].
     pub(super) fn append_beside<R: AsRef<[u8]>>(&mut self, records: &[R], now: u64) -> Result<u64, Refused> {
         self.outbox.append_beside(records, now).inspect(|last| _ = self.outcomes.insert(*last, None))
     }
@@ -186,7 +205,7 @@ impl Desk {
         let is_coming = self.outbox.last() >= self.awaited.max(self.outbox.durable() + 1);
         if self.decided < self.awaited
             && !is_coming
-            && let Ok(sequence) = self.append(&[[0u8; 0]], Some(u64::MAX), None, 0)
+            && let Ok(sequence) = self.append(&[[0u8; 0]], Some(u64::MAX), None, Role::Owner, 0)
         {
             self.outcomes.remove(&sequence);
             self.barriers.insert(sequence);
@@ -525,6 +544,7 @@ impl Log {
             taken: 0,
             unknown: Vec::new(),
             conditions: BTreeMap::new(),
+            beyond: VecDeque::new(),
             ready: VecDeque::new(),
             names: Names::default(),
             outcomes: BTreeMap::new(),
@@ -588,7 +608,7 @@ impl Log {
                 task.run().await;
             }),
         );
-        let handle = Arc::new(Handle { shared: shared.clone(), is_guest: false });
+        let handle = Arc::new(Handle { shared: shared.clone(), role: Role::Owner });
         let group = Group(shared, Arc::downgrade(&handle));
         Ok((Self(handle), group))
     }
