@@ -4,8 +4,8 @@ use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
 use crate::common::tally::{KEEP, Tally};
+use crate::common::{MS, secs};
 use crate::forgetful::confirms;
 use crate::holes::{elect, put, restart_damaged};
 use crate::mended::{LOG, lose, read, write};
@@ -152,4 +152,32 @@ fn a_member_whose_disk_hangs_is_not_waited_for_again_at_each_piece_that_is_mende
         all.on(0, async move { rt::now().since(since) })
     });
     assert!(took[1] < took[0] + secs(5), "4 MiB take {took:?}");
+}
+
+/// A reader has begun amid records that were appended together, and are damaged at the leader. So its patch begins there.
+#[test]
+fn a_member_that_catches_up_never_has_half_of_an_append() {
+    let mut all = Machines::apart(&[""; 3], |_, _| MS * 10);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    put(&mut all, 2, "before");
+    all.run_for(secs(2));
+    all.world.partition(&[2], &[0, 1], true);
+    put(&mut all, 0, "without it");
+    let log = all.log(0);
+    let receipt = async move { log.append_all(&["debit", "credit"]).expect("room").await };
+    let last = all.on(0, receipt).expect("they are committed");
+    put(&mut all, 0, "afterwards");
+    all.run_for(secs(2));
+    restart_damaged(&mut all, 0, &["credit"]);
+    elect(&mut all, 0);
+    assert_eq!(read(&mut all, 0, &[last]), [last]);
+    all.run_for(secs(60));
+
+    let behind = all.log(2);
+    all.world.disk(0, LOG).worsen(1, &DiskFault::Slow(MS * 50));
+    all.world.partition(&[2], &[0, 1], false);
+    while behind.last() < last - 1 {
+        all.world.step().expect("no rule is broken");
+    }
+    assert!(behind.last() >= last, "it shows only the first one");
 }

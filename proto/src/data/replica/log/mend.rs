@@ -74,6 +74,8 @@ impl Mending {
 struct Damage {
     /// The position behind them; or an earlier one, from which on a patch or another member may have them.
     end: u64,
+    /// The first of those. Members are asked up to there: a patch may begin amid a run, and a follower must not get half of one.
+    reach: u64,
     /// What the files said, to each who waits.
     pages: Vec<Page>,
     /// A patch is being read,
@@ -160,9 +162,10 @@ impl Replicated {
                 None => None,
             },
         };
-        let Some(Range { start, end }) = positions else { return self.hand_out(page) };
-        let end = self.beside.next_patch(start).map_or(end, |first| first.min(end));
-        let new = || Damage { end, is_hole, is_reading: self.beside.look_for(start), ..Damage::default() };
+        let Some(Range { start, end: reach }) = positions else { return self.hand_out(page) };
+        let end = self.beside.next_patch(start).map_or(reach, |first| first.min(reach));
+        let new =
+            || Damage { end, reach, is_hole, is_reading: self.beside.look_for(start), ..Damage::default() };
         let damage = self.mending.damaged.entry(start).or_insert_with(new);
         if damage.is_unread {
             (page.parts, page.next) = (Err(StoreError::Io), Cursor::new(start));
@@ -325,7 +328,7 @@ impl Replicated {
         let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
         if let Some(node) = damage.search.turn(now, first, heard) {
             // A patch that goes beyond its last record would be removed at the next start.
-            let through = self.disk.summary.applied.min(damage.end - 1).max(first);
+            let through = self.disk.summary.applied.min(damage.reach - 1).max(first);
             return self.pull(node, Need::Damage, first, through);
         }
         let lacks = |node: &EntityId| {
