@@ -21,6 +21,7 @@ mod room;
 mod spoiled;
 mod stalls;
 mod states;
+mod sweeps;
 mod tally;
 mod trimmed;
 mod updates;
@@ -186,6 +187,8 @@ const ALL: &[(&str, Drill)] = &[
     ("one snapshot is missing for a majority", edges::snapshots),
     ("machines lose their power just as a vote is given or taken", walks::changes),
     ("each call from elsewhere meets each guard", outdated::calls),
+    ("each call that says `committed` meets a majority that cannot write", sweeps::calls),
+    ("each commit of a copy is damaged in its turn", sweeps::commits),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -1,0 +1,101 @@
+//! Sweeps: one rule, and in turn everything that it is about. No case is picked by hand, so none is left out.
+
+use std::pin::Pin;
+
+use net_sdk::log::{LogError, ReplicaFailure};
+use net_sdk::{EntityId, RemoteLog, ReplicatedLog};
+
+use super::crew::{ALL, Crew, DESK, Outcome, RECORDS, SPARE, VOTERS, WATCH};
+use super::tally::Kind;
+
+/// A commit begins so, and has its content so many bytes later.
+const MAGIC: &[u8] = b"nlg\x01";
+const HEADER: usize = 40;
+
+type Call = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+/// It is given the log of a member, the same from elsewhere, and the voters with one more member behind them.
+type Promise = fn(ReplicatedLog, RemoteLog, [EntityId; 4]) -> Call;
+
+fn call<T: 'static, E: ToString + 'static>(
+    call: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> Call {
+    Box::pin(async move { call.await.map(drop).map_err(|error| error.to_string()) })
+}
+
+fn records() -> [Vec<u8>; 1] {
+    [Kind::Plain.record(0)]
+}
+
+/// Each call whose `Ok` says that something is committed, and whether it comes from elsewhere.
+const PROMISES: [(&str, bool, Promise); 10] = [
+    ("append", false, |log, _, _| call(async move { log.append_all(&records())?.await })),
+    ("append_once", false, |log, _, _| {
+        call(async move { log.append_once(log.append_name(), &records()).await })
+    }),
+    ("barrier", false, |log, _, _| call(async move { log.barrier().await })),
+    ("prefer", false, |log, _, ids| call(async move { log.prefer(ids[0]).await })),
+    ("prefer, once more", false, |log, _, ids| call(async move { log.prefer(ids[0]).await })),
+    ("members", false, |log, _, ids| call(async move { log.members(ids).await })),
+    ("members, once more", false, |log, _, ids| call(async move { log.members(ids).await })),
+    ("append", true, |_, log, _| call(async move { log.append_all(&records()).await })),
+    ("prefer", true, |_, log, _| call(async move { log.prefer(None).await })),
+    ("members", true, |_, log, [ids @ .., _]| call(async move { log.members(ids).await })),
+];
+
+/// The leader has it at once, and tells the others. But their disks stall, so the call waits for them.
+pub(super) fn calls(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    let (node, ids) = (crew.case([1, 2]), [1, 2, 3, SPARE].map(|it| crew.id(it)));
+    for (name, is_remote, promise) in PROMISES {
+        crew.elects(1)?;
+        crew.world.run_for(WATCH / 4)?;
+        let call = promise(crew.log(node), crew.remote(node)?, ids);
+        crew.notes(format!("the disks of the followers stall, and {node} gets `{name}`"));
+        [2, 3, SPARE].into_iter().for_each(|it| crew.folder(it, RECORDS).stall());
+        let calls = [crew.begins(if is_remote { DESK } else { node }, call)];
+        crew.wait(&format!("durable: `{name}` waits for the disks of a majority"), WATCH / 8, &calls)?;
+        [2, 3, SPARE].into_iter().for_each(|it| crew.folder(it, RECORDS).go_on());
+        crew.succeeds(&format!("available: `{name}` ends when they have it"), &calls[0])?;
+    }
+    Ok(())
+}
+
+/// Also those with a vote or a list. The copy says that it is damaged, or is a new one, or has forgotten nothing that it has promised.
+pub(super) fn commits(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    for leader in [2, 3, 1] {
+        crew.elects(leader)?;
+        (0..2).try_for_each(|_| crew.appends(leader, Kind::Plain, 0).map(drop))?;
+    }
+    let node = crew.case([2, 1]);
+    crew.latest(node)?;
+    let (before, id) = (crew.status(node)?, crew.id(node));
+    // Nobody is left who would tell it the term.
+    crew.closes(node)?;
+    VOTERS.into_iter().filter(|it| *it != node).for_each(|it| crew.kills(it));
+    crew.copies(RECORDS, node, DESK);
+    for file in crew.files(DESK, RECORDS, "0") {
+        let bytes = crew.folder(DESK, RECORDS).content(&file).unwrap_or_default();
+        for at in (0..bytes.len()).step_by(8).filter(|at| bytes[*at..].starts_with(MAGIC)) {
+            crew.kills(node);
+            crew.copies(RECORDS, DESK, node);
+            crew.notes(format!("the commit at {at} of {file} is damaged"));
+            crew.flips(node, &file, at + HEADER);
+            let calls = crew.begin_to_open(&[node], &|log| log)?;
+            crew.world.run_for(WATCH / 4)?;
+            if let Ok(opened) = calls[0].try_recv() {
+                let is_told = matches!(opened, Err(LogError::Replica { why: ReplicaFailure::Damaged, .. }));
+                crew.holds("refused: a copy says that it is damaged", is_told)?;
+                continue;
+            }
+            let remote = crew.remote(node)?;
+            let now = crew.does(DESK, "shown: how a copy stands", async move { remote.status().await })?;
+            if !now.members.iter().any(|it| it.node == id && it.has_lost_vote) {
+                let rule = "marks: a copy that keeps its vote has its term and its last record";
+                crew.equal(rule, (now.term, now.end), (before.term, Some((before.term, before.committed))))?;
+            }
+        }
+    }
+    Ok(())
+}
