@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
+use net_proto::codec::Wire;
+use net_proto::fold::Snapshot;
 use net_proto::log::{Gone, Part};
-use net_proto::replica::REACHED;
+use net_proto::replica::{REACHED, SNAPSHOTS};
 use serde_json::json;
 
 use super::reader::{Extent, Reader, failed};
@@ -60,7 +63,8 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     let progress = output.progress();
     let bar = progress.bytes("reading", log.bytes());
     // Only the copy of a replicated log has one. It is read first, as the log may go on.
-    let note = fs::read(folder.join(REACHED)).unwrap_or_default();
+    let read_note = || fs::read(folder.join(REACHED)).unwrap_or_default();
+    let (note, mut is_copy) = (read_note(), folder.join(REACHED).exists());
     let mut reader = Reader::new(folder, None, false);
     let (mut records, mut lost, mut damage, mut holes) = (0, 0, Vec::new(), Vec::new());
     let torn = loop {
@@ -70,6 +74,7 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
             bar.set(before.map(|(_, size)| size).sum::<u64>() + offset);
         }
         for part in found.parts {
+            is_copy |= matches!(&part, Part::Records { run, .. } if run.is_hidden());
             match part {
                 Part::Records { first, run } if run.is_hole() => {
                     holes.push((first, first + u64::from(run.len()) - 1));
@@ -87,6 +92,11 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
             break found.is_torn.then_some(found.file);
         }
     };
+    let mut others = damaged_snapshots(folder)?;
+    // The first look may have met a write.
+    if is_copy && !reader.has_note(&note) && !reader.has_note(&read_note()) {
+        others.push(REACHED.into());
+    }
     progress.clear();
     let (last, is_short) = (reader.at().saturating_sub(1), reader.is_short_of(&note));
     if is_short {
@@ -116,6 +126,10 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
         };
         output.say(format!("{} is damaged: {says}", folder.join(file).display()));
     }
+    for file in &others {
+        output.emit(&json!({"event": "damaged", "file": file, "first": null, "last": null}));
+        output.say(format!("{} is damaged or gone", folder.join(file).display()));
+    }
     output.emit(&json!({
         "event": "verified", "records": records, "lost": lost, "files": log.files.len(), "bytes": log.bytes(),
     }));
@@ -126,8 +140,15 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
             "if the log has other voters, open it: the records come from them. Else use a backup, or the copy that has most",
         ));
     }
-    if damage.is_empty() {
+    if damage.is_empty() && others.is_empty() {
         return Ok(());
+    }
+    if damage.is_empty() {
+        let what =
+            format!("{} of this copy damaged, beside its records", several(others.len() as u64, "file"));
+        return Err(Failure::new(Code::NotVerified, what).remedy(
+            "if the log has other voters, open it: it gets from them what it needs. Keep no backup of it as it is",
+        ));
     }
     let files = damage.iter().map(|(file, _)| file).collect::<BTreeSet<_>>().len();
     let what = format!("{} damaged, and {} lost", several(files as u64, "file"), several(lost, "record"));
@@ -136,4 +157,35 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
          away. While no program has the log open, move the file to another folder, and copy it, and any that is missing after it, \
          from the backup. Without one leave everything as it is: readers skip what is lost",
     ))
+}
+
+/// Those that stand in for the records which the copy of a replicated log has removed; their paths within its folder.
+fn damaged_snapshots(folder: &Path) -> Result<Vec<String>> {
+    let within = folder.join(SNAPSHOTS);
+    let entries = match fs::read_dir(&within) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(Vec::new());
+        }
+        entries => entries.map_err(|error| failed(&within, &error))?,
+    };
+    let mut damaged = Vec::new();
+    for entry in entries {
+        let file = entry?.file_name().to_string_lossy().into_owned();
+        // Notes are empty, and what is still being written has no position in its name.
+        if !matches!(file.split('.').collect::<Vec<_>>()[..], [_, _, _, form] if form.contains('-')) {
+            continue;
+        }
+        match fs::read(within.join(&file)) {
+            Ok(bytes) if Snapshot::decode_exact(&bytes).is_err() => {
+                damaged.push(format!("{SNAPSHOTS}/{file}"))
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(failed(&within.join(file), &error));
+            }
+            // It is whole, or a newer one has replaced it.
+            _ => {}
+        }
+    }
+    damaged.sort();
+    Ok(damaged)
 }

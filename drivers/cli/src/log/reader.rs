@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use net_proto::log::{Finding, Inspector};
-use net_proto::replica::is_cut_short;
+use net_proto::replica::{is_cut_short, is_note_of};
 use net_proto::storage::{StoreError, StoreOp, Stored};
 
 use super::unusable;
@@ -42,6 +42,11 @@ impl Reader {
     /// Position of the next record.
     pub fn at(&self) -> u64 {
         self.inspector.at().unwrap_or(1)
+    }
+
+    /// As [`is_note_of`].
+    pub fn has_note(&self, note: &[u8]) -> bool {
+        is_note_of(note, &self.inspector)
     }
 
     /// At the end: as [`is_cut_short`].

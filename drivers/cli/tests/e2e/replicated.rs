@@ -1,5 +1,7 @@
 //! A replicated log that three `net node` keep, as its operator sees it.
 
+use net_proto::codec::Wire;
+use net_proto::fold::Snapshot;
 use net_tests::lab::until;
 use serde_json::{Value, json};
 
@@ -206,6 +208,37 @@ fn a_copy_that_has_lost_its_last_commits_is_not_verified() {
         }
     }
     assert_eq!(verify(), (Some(5), true));
+}
+
+#[test]
+fn a_copy_whose_snapshot_or_note_is_damaged_is_not_verified() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    site.log(&invite, &["append", "orders"], "a\n", 0);
+    one.kill();
+    let folder = site.path("one/net-logs/orders");
+    let verify = || {
+        let done = run(&["log", "verify", &folder, "--json"]);
+        let damaged = told(&done).into_iter().filter(|line| line["event"] == "damaged");
+        (done.status.code(), Value::from_iter(damaged.map(|line| line["file"].clone())))
+    };
+    let put = |file: &str, bytes: &[u8]| std::fs::write(format!("{folder}/{file}"), bytes).expect("a file");
+    let (file, whole) = (
+        "snapshots/0000002a.sum.0.01-aabbcc",
+        Snapshot { log: 0, progress: Default::default(), state: vec![7; 9] }.to_vec(),
+    );
+    std::fs::create_dir_all(format!("{folder}/snapshots")).expect("a folder");
+    put(file, &whole);
+    put("snapshots/0000002a.sum.part", &whole[..9]);
+    put("snapshots/0000002a.new-sum.0.needed", &[]);
+    assert_eq!(verify(), (Some(0), json!([])));
+    put(file, &whole[..whole.len() - 1]);
+    assert_eq!(verify(), (Some(5), json!([file])));
+    put(file, &whole);
+    put("reached", &[0; 36]);
+    assert_eq!(verify(), (Some(5), json!(["reached"])));
+    std::fs::remove_file(format!("{folder}/reached")).expect("it is there");
+    assert_eq!(verify(), (Some(5), json!(["reached"])));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Event, Exchange, Has, List, State};
 use net_proto::fold::Snapshot;
-use net_proto::replica::{Form, Saved};
+use net_proto::replica::{Form, SNAPSHOTS, Saved};
 use net_proto::storage::{StoreError, StoreOp, Stored};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
@@ -37,7 +37,7 @@ pub(super) struct Store {
 
 impl Store {
     pub fn new(runtime: Arc<dyn Runtime>, log_folder: &Path, log: u64) -> Self {
-        Self { runtime, folder: log_folder.join("snapshots"), log: log as u32 }
+        Self { runtime, folder: log_folder.join(SNAPSHOTS), log: log as u32 }
     }
 
     /// Its name has room for three bytes of its id.

@@ -307,6 +307,11 @@ fn note_in(bytes: &[u8]) -> Option<(u64, (u32, u64))> {
     Some((log, (u32::from_le_bytes(*file), u64::from_le_bytes(*end))))
 }
 
+/// Whether this is what the file [`REACHED`] has beside the files that an inspector reads. A copy without that opens only as a new one.
+pub fn is_note_of(note: &[u8], inspector: &Inspector) -> bool {
+    note_in(note).is_some_and(|noted| inspector.reached().is_none_or(|found| noted.0 == found.0))
+}
+
 /// Whether a copy has lost its last commits, by what its file [`REACHED`] had before this inspector read the others to their end.
 pub fn is_cut_short(note: &[u8], inspector: &Inspector) -> bool {
     note_in(note)

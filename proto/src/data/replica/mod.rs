@@ -49,7 +49,7 @@ use lead::{Flow, Lead};
 use pace::Pace;
 use read::Reading;
 
-pub use beside::{REACHED, is_cut_short};
+pub use beside::{REACHED, is_cut_short, is_note_of};
 pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
 pub use lineage::Lineage;
@@ -58,7 +58,7 @@ pub use message::{Message, Wish, message_samples, steering_samples};
 pub use pace::Timeouts;
 pub use placement::Site;
 pub(crate) use placement::{closeness, cost};
-pub use saved::{Form, MAX_FOLDS, Offers, Saved};
+pub use saved::{Form, MAX_FOLDS, Offers, SNAPSHOTS, Saved};
 pub use status::{MemberStatus, Stall, Status};
 pub use upkeep::{Answer, Keeping, Room, Upkeep, WhenFull};
 pub use wire::{Frame, Say, frame_samples, kept_samples, members_samples};

@@ -10,6 +10,8 @@ use core::ops::RangeInclusive;
 use crate::exchange::BlobId;
 use crate::identity::EntityId;
 
+/// The folder with the snapshots, within that of a copy.
+pub const SNAPSHOTS: &str = "snapshots";
 /// Most folds of which the copies of a log know.
 pub const MAX_FOLDS: usize = 255;
 /// A member is waited for that has missed so many snapshots of a fold in a row.
