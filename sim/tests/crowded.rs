@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use net_proto::rpc::Ran;
 use net_sdk::db::{Models, NetDb};
 use net_sdk::log::WhenFull;
 use net_sdk::{Channel, rt};
@@ -174,13 +175,13 @@ fn the_room_of_such_nodes_has_its_limit() {
     let (log, mesh) = (all.log(0), all.node(3));
     [1, 2].into_iter().for_each(|host| all.crash(host));
     all.on(0, async move { while log.append([7; 4_000]).is_ok() {} });
-    let are_refused = all.on(3, async move {
+    let found = all.on(3, async move {
         let (log, mut found) = (mesh.connect(id(0)).await.expect("it is there").log("orders"), Vec::new());
         for _ in 0..3 {
             let error = log.append_all(&[vec![1; 600 << 10]]).await.expect_err("there is no majority");
-            found.push(error.ran() == net_proto::rpc::Ran::Yes);
+            found.push(error.ran());
         }
         found
     });
-    assert_eq!(are_refused, [false, false, true]);
+    assert_eq!(found, [Ran::Maybe, Ran::Maybe, Ran::No]);
 }

@@ -181,8 +181,8 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Append(records) if records.is_empty() => Answer::Position(log.last()),
         Asked::Append(records) => {
             are_no_events(&records)?;
-            let receipt = log.inner().for_caller().append(&records, None)?;
-            let outcome = rt::first(receipt, time_is_over).await;
+            let shared = log.inner().for_caller();
+            let outcome = rt::first(async { shared.append(&records, None)?.await }, time_is_over).await;
             appended(outcome)?
         }
         Asked::Name => {
@@ -206,6 +206,7 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
 fn appended(outcome: Result<Result<u64, LogError>, ()>) -> Result<Answer, Refused> {
     match outcome {
         Ok(Err(LogError::Unsure)) | Err(()) => Err(Refused::ended()),
+        Ok(Err(LogError::Refused(net_proto::log::Refused::Full))) => Err(Refused::busy()),
         Ok(position) => Ok(Answer::Position(position?)),
     }
 }
