@@ -57,7 +57,7 @@ fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> 
 fn runs_in_turn(name: &str) -> usize {
     match name {
         "runbook" => 1,
-        "rush" => 24,
+        "rush" => 48,
         _ => 3,
     }
 }

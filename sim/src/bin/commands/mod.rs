@@ -25,7 +25,7 @@ pub const USAGE: &str = "       world bench [CASE..] [--seconds N] [--runs N] [-
        world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N] [--jobs N]
        world replay FILE [TIMELINE]     (writes what happened to TIMELINE, as text)
        world shrink [FILE]     (without a file: 500 faults among 50 nodes, of which two make it fail)
-       world planted [--bug NAME,..] [--runs N] [--seconds N]      (built with --features planted)
+       world planted [--bug NAME,..] [--runs N] [--from SEED] [--seconds N]      (built with --features planted)
        world exhaust [--what handshake|crossing|rekey|renewal|resume|all] [--losses N] [--duplicates N] [--reorders N]
                      [--crashes N] [--timers N] [--states N] [--bug NAME] [--json]";
 
@@ -97,14 +97,28 @@ fn options(args: &[String]) -> Result<Options, String> {
     Ok(o)
 }
 
-/// Lives a plan; a panic is a failure.
+thread_local! {
+    /// The first one of the present run.
+    static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// From now on panics are not printed, but noted for their runs.
+fn note_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        PANIC.with_borrow_mut(|first| _ = first.get_or_insert_with(|| panic.to_string().replace('\n', " ")));
+    }));
+}
+
+/// Lives a plan; a panic is a failure. So is one that the SDK has caught, as in the handler of a call.
 fn live(plan: &Plan) -> Result<u64, Failure> {
     let run = scenario::named(&plan.scenario).ok_or_else(|| Failure {
         at: Duration::ZERO,
         node: None,
         what: format!("no scenario is called {}", plan.scenario),
     })?;
-    check::caught(|| run(plan).map(|w| w.trace()))
+    PANIC.take();
+    let (at, trace) = check::caught(|| run(plan).map(|w| (w.now(), w.trace())))?;
+    PANIC.take().map_or(Ok(trace), |panic| Err(Failure { at, node: None, what: format!("caught: {panic}") }))
 }
 
 fn swarm(args: &[String]) -> Result<ExitCode, String> {
@@ -131,6 +145,7 @@ fn load(args: &[String]) -> Result<(Plan, String), String> {
 
 fn replay(args: &[String]) -> Result<ExitCode, String> {
     let (plan, _) = load(args.get(..1).unwrap_or_default())?;
+    note_panics();
     let outcome = match args.get(1) {
         None => live(&plan),
         Some(out) => {
@@ -167,7 +182,7 @@ fn smaller(args: &[String]) -> Result<ExitCode, String> {
         return Err(format!("{file} has no faults to leave out: `world replay {file}` tells what happens"));
     }
     // Panics are expected while plans are tried, and said at the end.
-    std::panic::set_hook(Box::new(|_| {}));
+    note_panics();
     // The wall clock only measures the simulator; nothing in the world sees it.
     #[allow(clippy::disallowed_methods)]
     let start = std::time::Instant::now();
@@ -212,7 +227,8 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     use net_proto::planted::{ALL, Bug, choose};
 
     let o = options(args)?;
-    std::panic::set_hook(Box::new(|_| {}));
+    note_panics();
+    let seeds = o.from..o.from.saturating_add(o.runs);
     let of_replicas = |bug: Bug| bug.of_replica() || bug.of_writers() || bug.of_copies();
     let is_drilled = |bug: Bug| bug.of_drills() || bug == Bug::ReadUnchecked;
     // The others of daemons take moments that only the tests of their machines try.
@@ -303,13 +319,13 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             of_hosts(*bug),
         )
     });
-    for (seed, like) in (0..o.runs.min(20)).flat_map(|seed| planes.iter().map(move |like| (seed, *like))) {
+    for (seed, like) in seeds.clone().take(20).flat_map(|seed| planes.iter().map(move |like| (seed, *like))) {
         run(seed, like).map_err(|failure| format!("without a bug seed {seed} fails: {failure}"))?;
     }
     for (bug, name, text) in bugs {
         choose(*bug);
         tried += 1;
-        let hit = (0..o.runs).find_map(|seed| run(seed, *bug).err().map(|failure| (seed + 1, failure)));
+        let hit = seeds.clone().find_map(|seed| Some((seed - o.from + 1, run(seed, *bug).err()?)));
         match hit {
             Some((seeds, failure)) => {
                 found += 1;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use net_sim::marks::{self, Marks};
 use net_sim::{Failure, Plan};
 
-use super::live;
+use super::{live, note_panics};
 
 /// How far it is, is said so often.
 pub const PROGRESS: Duration = Duration::from_secs(30);
@@ -86,7 +86,7 @@ pub fn search(
 ) -> Result<Option<Found>, String> {
     let jobs = jobs.map_or_else(|| thread::available_parallelism().map_or(1, usize::from), |n| n as usize);
     // Panics are failures of their seeds, and said with them.
-    std::panic::set_hook(Box::new(|_| {}));
+    note_panics();
     // The wall clock only measures the simulator; nothing in the world sees it.
     #[allow(clippy::disallowed_methods)]
     let begin = std::time::Instant::now();
