@@ -74,6 +74,8 @@ pub(super) struct Crew {
     pub loner: Option<u32>,
     /// All confirmed records, by their positions.
     pub records: BTreeMap<u64, Kind>,
+    /// The bytes of each that [`Self::appends`] has made, and its position. No two are alike.
+    made: BTreeMap<Vec<u8>, u64>,
     pub states: BTreeMap<u32, Box<dyn State>>,
     diary: Vec<String>,
     invite: Option<Invite>,
@@ -90,7 +92,7 @@ impl Crew {
         promises::watch(&mut world);
         world.make_disks_spiteful();
         world.preempt("net log");
-        let (zones, records, states, diary, invite, has_root, programs) = Default::default();
+        let (zones, records, made, states, diary, invite, has_root, programs) = Default::default();
         Self {
             world,
             rng,
@@ -100,6 +102,7 @@ impl Crew {
             zones,
             loner: None,
             records,
+            made,
             states,
             diary,
             invite,
@@ -222,7 +225,7 @@ impl Crew {
                 let how = match call.try_recv() {
                     Err(TryRecvError::Empty) => continue,
                     Err(TryRecvError::Disconnected) => "with its task".into(),
-                    Ok(answer) => format!("with {answer:?}"),
+                    Ok(answer) => format!("with {:.200}", format!("{answer:?}")),
                 };
                 return Err(self.failure(format!("{rule}: call {number} of {} has ended {how}", calls.len())));
             }
@@ -542,8 +545,10 @@ impl Crew {
     }
 
     pub fn appends(&mut self, node: u32, kind: Kind, size: usize) -> Outcome<u64> {
-        let call = self.begins_to_append(node, kind.record(size));
+        let record = kind.numbered(self.made.len(), size);
+        let call = self.begins_to_append(node, record.clone());
         let position = self.succeeds("available: a record is confirmed", &call)?;
+        self.made.insert(record, position);
         let before = self.records.insert(position, kind);
         self.equal("same: a position is confirmed once", before, None).map(|()| position)
     }
@@ -558,7 +563,7 @@ impl Crew {
         self.world.run_for(ms(500))
     }
 
-    /// Whether a reader gets the record at this position. It has to be of the kind that was confirmed there.
+    /// Whether a reader gets the record at this position. It has to be what was confirmed there.
     pub fn finds(&mut self, node: u32, position: u64) -> Outcome<bool> {
         let log = self.log(node);
         let entry = self.does(node, "kept: a reader is answered", async move {
@@ -566,7 +571,10 @@ impl Crew {
         })?;
         let Entry::Record(record) = entry else { return Ok(false) };
         let due = self.records.get(&record.position).map(|kind| kind.record(record.value.len()));
-        let is_same = due.is_none_or(|due| record.value == due);
+        let is_same = match self.made.get(&record.value[..]) {
+            Some(confirmed) => *confirmed == record.position,
+            None => due.is_none_or(|due| record.value == due),
+        };
         self.holds(&format!("same: {node} has record {} as it was confirmed", record.position), is_same)?;
         Ok(record.position == position)
     }
@@ -576,6 +584,10 @@ impl Crew {
         for position in self.records.clone().into_keys() {
             let is_there = self.finds(node, position)?;
             self.holds(&format!("kept: {node} has record {position}"), is_there)?;
+            // What follows may be the same once more.
+            if self.records.range(position + 1..).next().is_some_and(|(next, _)| *next > position + 1) {
+                self.finds(node, position + 1)?;
+            }
         }
         Ok(())
     }

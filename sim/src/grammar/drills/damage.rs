@@ -212,7 +212,7 @@ pub(super) fn stale(crew: &mut Crew) -> Outcome {
     crew.wait("same: a reader gets no record from a member that has not seen it committed", WATCH, &calls)?;
     crew.open(&[2, 3])?;
     let entry = crew.succeeds("kept: a reader is answered", &calls[0])?;
-    let is_right = matches!(entry, Entry::Record(it) if it.value == Kind::Marked.record(0));
+    let is_right = matches!(entry, Entry::Record(it) if it.value.starts_with(&Kind::Marked.record(0)));
     crew.holds("same: it gets the committed one", is_right)
 }
 

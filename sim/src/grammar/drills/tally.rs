@@ -48,6 +48,13 @@ impl Kind {
         bytes.extend(vec![7; size.saturating_sub(bytes.len())]);
         bytes
     }
+
+    /// The same with a number, and padding in which no stretch could take the place of another one.
+    pub fn numbered(self, number: usize, size: usize) -> Vec<u8> {
+        let mut bytes = format!("a record: {self:?} {number}").into_bytes();
+        bytes.extend((bytes.len()..size).map(|at| 128 + ((at + at / 127 + number) % 127) as u8));
+        bytes
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
