@@ -23,19 +23,56 @@ const SHORT: usize = 256;
 /// Bytes of the type, log, copy and term of such a frame (`docs/protocol/replica.md`).
 const RAFT_HEAD: usize = 25;
 
-/// What may be a vote, a call for votes or an ACK of a replicated log in a datagram: the type, two random numbers and a small one. Other
-/// bytes that look so name no copy.
-pub(crate) fn raft_frames(data: &[u8]) -> impl Iterator<Item = replica::Frame> {
+/// What may be a batch, a vote, a call for votes or an ACK of a replicated log in a datagram: the type, two random numbers and a small one.
+/// Other bytes that look so name no copy.
+pub(crate) fn raft_heads(data: &[u8]) -> impl Iterator<Item = Head<'_>> {
     let parts = match frames(data).filter(|_| data.len() > SHORT) {
         Some(frames) => Vec::from_iter(carried(frames).into_iter().map(|range| &frames[range])),
         None => Vec::from_iter((data.len() <= SHORT).then_some(data)),
     };
-    let frames = parts.into_iter().flat_map(|part| {
-        let is_head = |(_, it): &(usize, &[u8])| matches!(it, [2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]);
-        let heads = part.windows(RAFT_HEAD).enumerate().filter(is_head);
-        heads.filter_map(|(start, _)| replica::Frame::decode(&mut Reader::new(&part[start..])).ok())
+    parts.into_iter().flat_map(heads_in)
+}
+
+/// The frames among those, but for batches.
+pub(crate) fn raft_frames(data: &[u8]) -> impl Iterator<Item = replica::Frame> {
+    raft_heads(data).filter_map(|head| head.frame())
+}
+
+/// Whether that is in a stream between the two ends of the datagram, and so is not relayed.
+pub(crate) fn is_direct(data: &[u8], head: &Head<'_>) -> bool {
+    let has = |part: &[u8]| part.as_ptr_range().contains(&head.bytes.as_ptr());
+    frames(data).is_some_and(|frames| carried(frames).into_iter().any(|range| has(&frames[range])))
+}
+
+/// The beginning of a frame of Raft.
+pub(crate) struct Head<'a> {
+    pub log: u64,
+    pub copy: u64,
+    pub term: u64,
+    /// From its type on.
+    bytes: &'a [u8],
+}
+
+impl Head<'_> {
+    /// Only a leader sends one.
+    pub const fn is_batch(&self) -> bool {
+        self.bytes[0] == 1
+    }
+
+    /// None of a batch, which has no length of its own.
+    pub fn frame(&self) -> Option<replica::Frame> {
+        (!self.is_batch()).then(|| replica::Frame::decode(&mut Reader::new(self.bytes)).ok())?
+    }
+}
+
+fn heads_in(part: &[u8]) -> impl Iterator<Item = Head<'_>> {
+    let is_head = |(_, it): &(usize, &[u8])| matches!(it, [1 | 2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]);
+    let heads = part.windows(RAFT_HEAD).enumerate().filter(is_head).filter_map(|(start, it)| {
+        let mut r = Reader::new(&it[1..]);
+        let (log, copy, term) = (r.u64("log").ok()?, r.u64("copy").ok()?, r.u64("term").ok()?);
+        Some(Head { log, copy, term, bytes: &part[start..] })
     });
-    frames.filter(|it| it.log.min(it.replica) > u32::MAX.into() && it.term > 0)
+    heads.filter(|it| it.log.min(it.copy) > u32::MAX.into() && it.term > 0)
 }
 
 /// What frames have behind their type: numbers (n), so many bytes (1 to 8), or a length and what a stream carries (b). Those of

@@ -235,6 +235,7 @@ bugs! {
     LearnerAwaited: "a voter that has missed records goes on only when it has a snapshot which a learner alone holds",
     HoleForgotten: "a new voter that has got past a lost record does not say that it lacks the snapshot with that",
     FirstFileKept: "a copy whose first file is emptied takes the snapshots beside that into another log",
+    VotedTwice: "a voter gives its vote to each candidate of a term",
     SnapshotUnawaited: "a change of the voters is done though the new ones lack a snapshot",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",

@@ -282,7 +282,10 @@ impl Replica {
                     self.follow(None);
                 }
             }
-        } else if self.kept.vote == 0 || self.kept.vote == replica {
+        } else if self.kept.vote == 0
+            || self.kept.vote == replica
+            || self.kept.vote != self.kept.replica && planted!(VotedTwice)
+        {
             self.is_changed |= self.kept.vote == 0;
             (self.kept.vote, self.owes_grant) = (replica, Some(from));
             // If another one has won this term already, that may be waiting for an ACK.

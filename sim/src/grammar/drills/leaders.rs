@@ -125,3 +125,22 @@ pub(super) fn slow_successor(crew: &mut Crew) -> Outcome {
     let after = crew.status(3)?.term;
     crew.equal("asked: one election gives the next one the lead", after, before + 1)
 }
+
+/// The leader dies as all disks turn slow. So others stand while the first candidate still writes its vote, and the voters hear several.
+pub(super) fn split(crew: &mut Crew) -> Outcome {
+    let nodes = [1, 2, 3, 4, 5];
+    crew.open_as(&nodes, &|log| log.replicas(5))?;
+    for leader in [1, 2, 3] {
+        crew.elects(leader)?;
+        crew.appends(leader, Kind::Plain, 0)?;
+        crew.world.run_for(WATCH / 4)?;
+        for node in nodes.into_iter().filter(|node| *node != leader) {
+            let time = ms(crew.rng.range(1_000, 3_000));
+            crew.folder(node, RECORDS).delay_next(time);
+        }
+        crew.kills(leader);
+        crew.appends(5, Kind::Plain, 0)?;
+        crew.open(&[leader])?;
+    }
+    nodes.into_iter().try_for_each(|node| crew.has_all(node))
+}

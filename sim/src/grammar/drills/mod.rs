@@ -189,6 +189,7 @@ const ALL: &[(&str, Drill)] = &[
     ("each call from elsewhere meets each guard", outdated::calls),
     ("each call that says `committed` meets a majority that cannot write", sweeps::calls),
     ("each commit of a copy is damaged in its turn", sweeps::commits),
+    ("several voters stand in one term", leaders::split),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

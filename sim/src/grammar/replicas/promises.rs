@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use net_proto::replica::{Frame, Say};
+use net_proto::replica::Say;
 use net_proto::time::Duration;
 
 use super::commits::end;
@@ -15,7 +15,7 @@ use super::marks::{ACKNOWLEDGED, VOTED};
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
-use crate::plain::raft_frames;
+use crate::plain::{Head, is_direct, raft_heads};
 use crate::sometimes;
 use crate::world::{Disks, World};
 
@@ -24,15 +24,21 @@ const LOOK: Duration = ms(2);
 
 /// From now on the run fails at a promise that a loss of power would break.
 pub(in crate::grammar) fn watch(world: &mut World) {
-    let (ballots, acks, homes, looks) = Default::default();
-    world.check(Promises { disks: world.disks(), ballots, acks, homes, looks });
+    let (ballots, votes, owners, leaders, acks, homes, looks) = Default::default();
+    world.check(Promises { disks: world.disks(), ballots, votes, owners, leaders, acks, homes, looks });
 }
 
-/// Each is checked when it first leaves: a relay or a repetition may send it when the disk is long gone.
+/// Whether one is on disk is checked when it first leaves: a relay or a repetition may send it when the disk is long gone.
 struct Promises {
     disks: Disks,
     /// Copy, term, and whether it stood itself.
     ballots: BTreeSet<(u64, u64, bool)>,
+    /// By copy and term: whom its disk named when a vote left.
+    votes: BTreeMap<(u64, u64), u64>,
+    /// The machine of each copy that has voted or led.
+    owners: BTreeMap<u64, u32>,
+    /// By log and term: the copy that has sent a batch.
+    leaders: BTreeMap<(u64, u64), u64>,
     /// The last one, by copy and term.
     acks: BTreeMap<(u64, u64), u64>,
     /// By the same: the folder in which an ACK was found.
@@ -62,6 +68,38 @@ impl Promises {
                 return Err(format!("votes: one leaves in term {term}, and its disk does not have that"));
             }
             found => sometimes!(VOTED, found.is_some()),
+        }
+        Ok(())
+    }
+
+    /// Whether a copy may have forgotten a vote through no fault of its own, as one from a backup has.
+    fn may_have_forgotten(&self) -> bool {
+        self.owners.values().any(|node| self.disks.of(*node, is_copy).iter().any(Disk::is_altered))
+    }
+
+    /// Each time: a copy has one vote in a term. `to`: the machine that gets it, if that is known.
+    fn votes_once(&mut self, node: u32, (copy, term): (u64, u64), to: Option<u32>) -> Verdict {
+        let [(_, (at, vote))] = self.copies(node, copy)[..] else { return Ok(()) };
+        self.owners.insert(copy, node);
+        if at != term || vote == 0 {
+            return Ok(());
+        }
+        let first = *self.votes.entry((copy, term)).or_insert(vote);
+        let is_astray = to.zip(self.owners.get(&vote)).is_some_and(|(to, owner)| to != *owner);
+        if (first != vote || is_astray) && !self.may_have_forgotten() {
+            return Err(format!("votes: one leaves in term {term} for a second candidate"));
+        }
+        Ok(())
+    }
+
+    fn leads(&mut self, node: u32, &Head { log, copy, term, .. }: &Head<'_>) -> Verdict {
+        if self.leaders.get(&(log, term)) == Some(&copy) || self.copies(node, copy).is_empty() {
+            return Ok(());
+        }
+        self.owners.insert(copy, node);
+        let first = *self.leaders.entry((log, term)).or_insert(copy);
+        if first != copy && !self.may_have_forgotten() {
+            return Err(format!("leader: it sends records in term {term}, as {} has", self.owners[&first]));
         }
         Ok(())
     }
@@ -101,12 +139,20 @@ impl Promises {
         })
     }
 
-    fn sent(&mut self, now: Duration, node: u32, data: &[u8]) -> Verdict {
-        for Frame { replica, term, say, .. } in raft_frames(data) {
-            match say {
-                Say::Vote { is_asking: false, .. } => self.voted(node, (replica, term), true)?,
-                Say::Grant { is_asking: false } => self.voted(node, (replica, term), false)?,
-                Say::Ack { durable } => self.acknowledged(node, (replica, term), durable)?,
+    fn sent(&mut self, now: Duration, node: u32, to: Option<u32>, data: &[u8]) -> Verdict {
+        for head in raft_heads(data) {
+            let key = (head.copy, head.term);
+            match head.frame().map(|frame| frame.say) {
+                None if head.is_batch() => self.leads(node, &head)?,
+                Some(Say::Vote { is_asking: false, .. }) => {
+                    self.voted(node, key, true)?;
+                    self.votes_once(node, key, None)?;
+                }
+                Some(Say::Grant { is_asking: false }) => {
+                    self.voted(node, key, false)?;
+                    self.votes_once(node, key, to.filter(|_| is_direct(data, &head)))?;
+                }
+                Some(Say::Ack { durable }) => self.acknowledged(node, key, durable)?,
                 _ => {}
             }
         }
@@ -124,7 +170,7 @@ impl Checker for Promises {
     }
 
     fn see(&mut self, at: Duration, seen: &Seen<'_>) -> Result<(), Broken> {
-        let Seen::Sent { node, data, .. } = seen else { return Ok(()) };
-        self.sent(at, *node, data).map_err(|what| Broken::at(*node, what))
+        let Seen::Sent { node, to, data, .. } = seen else { return Ok(()) };
+        self.sent(at, *node, *to, data).map_err(|what| Broken::at(*node, what))
     }
 }
