@@ -63,6 +63,8 @@ struct Known {
 pub struct Qlog {
     file: Option<BufWriter<File>>,
     start: Instant,
+    /// Of the last event. What the node tells has the time of its last step, and the driver may have read the clock since.
+    last: Instant,
     peers: HashMap<Peer, Known>,
 }
 
@@ -92,7 +94,7 @@ impl Qlog {
         });
         writeln!(file, "\x1e{header}")?;
         file.flush()?;
-        Ok(Self { file: Some(file), start, peers: HashMap::new() })
+        Ok(Self { file: Some(file), start, last: start, peers: HashMap::new() })
     }
 
     /// Hands what was written to the system, so that it outlives the process.
@@ -110,8 +112,9 @@ impl Qlog {
     fn write(&mut self, now: Instant, peer: Option<Peer>, name: &str, data: Value) {
         let Some(file) = &mut self.file else { return };
         let mut event = Map::new();
+        self.last = self.last.max(now);
         // Milliseconds, to the microsecond.
-        let time = now.since(self.start).as_micros() as f64 / 1e3;
+        let time = self.last.since(self.start).as_micros() as f64 / 1e3;
         event.insert("time".into(), time.into());
         event.insert("name".into(), name.into());
         if let Some(known) = peer.and_then(|peer| self.peers.get(&peer)) {
@@ -309,4 +312,23 @@ fn address(path: &Path) -> Map<String, Value> {
         data.insert("src_ip".into(), local.to_string().into());
     }
     data
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_times_do_not_go_back() {
+        let path = std::env::temp_dir().join(format!("net-qlog-times-{}", std::process::id()));
+        let mut qlog = Qlog::create(&path, EntityId([7; 32]), Instant::ZERO, Duration::ZERO).unwrap();
+        for ms in [2, 1, 3] {
+            qlog.write(Instant::ZERO + Duration::from_millis(ms), None, "an event", Value::Null);
+        }
+        qlog.flush();
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::remove_file(path).unwrap();
+        let time = |line: &str| serde_json::from_str::<Value>(&line[1..]).unwrap()["time"].as_f64();
+        assert_eq!(Vec::from_iter(text.lines().filter_map(time)), [2.0, 2.0, 3.0]);
+    }
 }
