@@ -167,6 +167,8 @@ impl Replicated {
         let new =
             || Damage { end, reach, is_hole, is_reading: self.beside.look_for(start), ..Damage::default() };
         let damage = self.mending.damaged.entry(start).or_insert_with(new);
+        // The first read may have failed, and a hole must not take all that it knew nothing of.
+        damage.end = damage.end.min(end);
         if damage.is_unread {
             (page.parts, page.next) = (Err(StoreError::Io), Cursor::new(start));
         }
