@@ -166,6 +166,13 @@ impl Printer {
     }
 
     fn write(&mut self, found: &Finding) -> io::Result<bool> {
+        if let Some(first) = found.replaced {
+            self.output
+                .note(format!("the records from {first} on were not committed, and others replace them"));
+            if self.output.json() {
+                writeln!(self.out, "{}", json!({"event": "replaced", "first": first}))?;
+            }
+        }
         for part in &found.parts {
             let end = match part {
                 Part::Records { first, run } if run.is_hole() => {

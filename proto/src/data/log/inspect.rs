@@ -20,6 +20,9 @@ pub struct Finding {
     pub file: String,
     /// Records, and what is missing between them: an empty range if the file is damaged where it had no records.
     pub parts: Vec<Part>,
+    /// The records that were told from this position on are replaced, and others follow. Only with `only_durable`, and only in the copy of
+    /// a replicated log, if they were not committed.
+    pub replaced: Option<u64>,
     /// Nothing more is there now. Whoever asks again reads what was written since.
     pub is_end: bool,
     /// At the end: bytes follow that are no commit. One is being written, a crash tore it, or the disk has damaged the end.
@@ -31,6 +34,8 @@ pub struct Finding {
 pub struct Inspector {
     /// Position of the next record. `None`: the oldest, before the files are known.
     at: Option<u64>,
+    /// The first one that is wanted.
+    from: u64,
     only_durable: bool,
     /// The newest is the last.
     files: Vec<Name>,
@@ -49,6 +54,7 @@ impl Inspector {
     pub const fn new(from: Option<u64>, only_durable: bool) -> Self {
         Self {
             at: from,
+            from: if let Some(from) = from { from } else { 1 },
             only_durable,
             files: Vec::new(),
             is_listed: false,
@@ -103,7 +109,11 @@ impl Inspector {
     }
 
     fn listed(&mut self, names: &[String]) -> Result<Finding, FilesError> {
-        self.files = files_of(names)?;
+        let newest = mem::replace(&mut self.files, files_of(names)?).pop().filter(|_| self.only_durable);
+        let is_new = |name: &&Name| newest.is_some_and(|it| it.log == name.log && it.number < name.number);
+        let begins = self.files.iter().filter(is_new).map(|name| name.first.max(self.from)).min();
+        let replaced = begins.filter(|first| Some(*first) < self.at);
+        self.at = replaced.or(self.at);
         let Some(oldest) = self.files.iter().map(|name| name.first.max(1)).min() else {
             return Ok(Finding { is_end: true, ..Finding::default() });
         };
@@ -111,7 +121,8 @@ impl Inspector {
         let at = self.at.unwrap_or(oldest).max(1);
         self.at = Some(at.max(oldest));
         let lost = Part::Lost { positions: at..oldest, why: Gone::Expired };
-        Ok(Finding { parts: if at < oldest { [lost].into() } else { Vec::new() }, ..Finding::default() })
+        let parts = if at < oldest { [lost].into() } else { Vec::new() };
+        Ok(Finding { parts, replaced, ..Finding::default() })
     }
 
     fn reading(&self) -> Option<Reading> {
@@ -182,6 +193,6 @@ impl Inspector {
             self.is_listed = !is_newest;
         }
         (self.at, self.place, self.missing) = (Some(reading.at), Some((name, reading.scan)), None);
-        Ok(Finding { file: name.to_string(), parts, is_end, is_torn: is_end && is_torn })
+        Ok(Finding { file: name.to_string(), parts, replaced: None, is_end, is_torn: is_end && is_torn })
     }
 }
