@@ -6,13 +6,13 @@ mod common;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::task::{Context, Poll};
 use std::thread;
 
 use common::{fresh, soon, until};
-use net_proto::storage::{Storage, StoreOp, StoreResult, Ticket};
+use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Ticket};
 use net_proto::time::{Duration, Instant, WallClock};
 use net_sdk::log::{Entry, Log, LogError, Start};
 use net_sdk::{Result, Runtime, rt};
@@ -30,6 +30,9 @@ struct Gate {
     opened: Condvar,
     /// Threads that it has kept waiting.
     kept: AtomicUsize,
+    /// Writes find no room, and those that are still to be told so. For one log.
+    is_full: AtomicBool,
+    refused: Mutex<Vec<Ticket>>,
 }
 
 impl Gate {
@@ -50,11 +53,17 @@ struct Gated<T>(T, Arc<Gate>);
 
 impl Storage for Gated<Box<dyn Storage>> {
     fn submit(&mut self, ticket: Ticket, op: StoreOp) {
-        self.0.submit(ticket, op);
+        match op {
+            StoreOp::Write { .. } if self.1.is_full.load(SeqCst) => {
+                self.1.refused.lock().unwrap().push(ticket)
+            }
+            op => self.0.submit(ticket, op),
+        }
     }
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<(Ticket, StoreResult)> {
         self.1.pass();
-        self.0.poll_done(cx)
+        let refused = self.1.refused.lock().unwrap().pop();
+        refused.map_or_else(|| self.0.poll_done(cx), |ticket| Poll::Ready((ticket, Err(StoreError::Full))))
     }
     fn inline(&mut self) -> bool {
         self.0.inline()
@@ -154,6 +163,30 @@ fn a_runtime_ends_though_somebody_appends_on_and_on() -> Result<()> {
     });
     told.recv_timeout(LIMIT).expect("the runtime ends");
     assert_eq!(writer.join().unwrap(), LogError::Closed);
+    std::fs::remove_dir_all(&folder).unwrap();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_is_read_all_the_time_tries_a_full_disk_again_and_closes() -> Result<()> {
+    let (folder, gate) = (fresh("disks-read"), Arc::new(Gate::default()));
+    let gated: Arc<dyn Runtime> = Arc::new(Gated(rt::current().expect("tokio"), gate.clone()));
+    let log = soon("open", rt::enter(gated, Log::folder(&folder).open())).await?;
+    // More than memory keeps.
+    for _ in 0..7 {
+        soon("a receipt", log.append(vec![7; 1 << 20])?).await?;
+    }
+    let read = |log: Log| rt::spawn(async move { while log.tail(Start::Oldest).next().await.is_ok() {} });
+    let readers = Vec::from_iter(vec![log.clone(); 64].into_iter().map(read));
+    gate.is_full.store(true, SeqCst);
+    let receipt = log.append("one")?;
+    until("the disk is full", || log.append_all::<&[u8]>(&[]).is_err()).await;
+    gate.is_full.store(false, SeqCst);
+    soon("the receipt", receipt).await?;
+    soon("close", log.close()).await;
+    for reader in readers {
+        soon("a reader ends", reader).await.expect("no panic");
+    }
     std::fs::remove_dir_all(&folder).unwrap();
     Ok(())
 }

@@ -348,6 +348,7 @@ impl Log {
                 storage.submit(ticket, op);
             }
             if let Some(why) = files.error() {
+                storage.give_up();
                 return Err(LogError::Files { folder: name, why: why.clone() });
             }
             if let Some(Event::Opened { log, next }) = files.poll_event() {
@@ -764,6 +765,10 @@ impl Task {
             }
             moved |= self.tell();
             if moved {
+                // Readers may never let it come to its timer.
+                if self.due().is_some_and(|due| due <= self.shared.runtime.now()) {
+                    self.tend();
+                }
                 if self.is_apart {
                     return give_way(cx);
                 }
@@ -786,20 +791,30 @@ impl Task {
                     return Poll::Ready(());
                 }
             }
-            let wait = match (self.files.is_full(), self.files.is_open_ended()) {
-                (true, _) => RETRY,
-                (_, true) => REST,
-                _ => return Poll::Pending,
-            };
-            let due = *self.due.get_or_insert_with(|| self.shared.runtime.now() + wait);
+            let Some(due) = self.due() else { return Poll::Pending };
             if self.timer.poll(cx, Some(due)).is_pending() {
                 return Poll::Pending;
             }
-            self.due = None;
-            self.files.make_room();
-            self.files.retry();
-            self.files.seal();
+            self.tend();
         }
+    }
+
+    /// When to [tend](Self::tend) to the files, if they need that.
+    fn due(&mut self) -> Option<Instant> {
+        let wait = match (self.files.is_full(), self.files.is_open_ended()) {
+            (true, _) => RETRY,
+            (_, true) => REST,
+            _ => return None,
+        };
+        Some(*self.due.get_or_insert_with(|| self.shared.runtime.now() + wait))
+    }
+
+    /// Tries a full disk again, or seals a log at rest.
+    fn tend(&mut self) {
+        self.due = None;
+        self.files.make_room();
+        self.files.retry();
+        self.files.seal();
     }
 
     /// After a commit: lets its callers append again, so that they share the next one. A commit that began with the first of
@@ -825,12 +840,14 @@ impl Task {
             let mut state = lock(&self.shared.state);
             state.left.drain(..).for_each(|reader| self.files.give_up(reader));
             let batch = if self.files.is_free() { state.tail.take() } else { None };
-            let is_closing =
-                state.is_closing && (batch.is_none() && !state.tail.is_waiting() || state.is_full);
+            let is_written = batch.is_none() && !state.tail.is_waiting();
+            let is_closing = state.is_closing && (is_written || state.is_full || state.error.is_some());
             // One reader at a time: where this thread reads itself, a commit waits for one of them and not for all.
-            let asked = if self.files.may_read(u64::MAX) { state.asked.pop_front() } else { None };
+            // None in the end, as some may always be there.
+            let may_read = self.files.may_read(u64::MAX) && !is_closing;
+            let asked = if may_read { state.asked.pop_front() } else { None };
             let marks = std::mem::take(&mut state.marks);
-            (asked, marks, batch, is_closing || state.is_closing && state.error.is_some())
+            (asked, marks, batch, is_closing)
         };
         for (key, value) in marks {
             // One that is there already needs no commit.

@@ -531,6 +531,7 @@ impl Log {
                 storage.submit(ticket, op);
             }
             if let Some(why) = copy.failure() {
+                storage.give_up();
                 return Err(LogError::Replica { folder: name, why: why.clone() });
             }
             if let Some(number) = copy.copy() {
@@ -697,6 +698,10 @@ impl Task {
             })
             .await;
             self.copy.seal();
+        }
+        if self.copy.failure().is_some() {
+            // Else its drop would keep this thread until a dying disk has answered.
+            self.storage.give_up();
         }
         self.tell();
         // Their receipts say so, but nobody may look at those.
