@@ -21,7 +21,7 @@ pub struct Finding {
     /// Records, and what is missing between them: an empty range if the file is damaged where it had no records.
     pub parts: Vec<Part>,
     /// The records that were told from this position on are replaced, and others follow. Only with `only_durable`, and only in the copy of
-    /// a replicated log, if they were not committed.
+    /// a replicated log, if they were not committed. It may be before the first record that was asked for.
     pub replaced: Option<u64>,
     /// Nothing more is there now. Whoever asks again reads what was written since.
     pub is_end: bool,
@@ -34,8 +34,6 @@ pub struct Finding {
 pub struct Inspector {
     /// Position of the next record. `None`: the oldest, before the files are known.
     at: Option<u64>,
-    /// The first one that is wanted.
-    from: u64,
     only_durable: bool,
     /// The newest is the last.
     files: Vec<Name>,
@@ -54,7 +52,6 @@ impl Inspector {
     pub const fn new(from: Option<u64>, only_durable: bool) -> Self {
         Self {
             at: from,
-            from: if let Some(from) = from { from } else { 1 },
             only_durable,
             files: Vec::new(),
             is_listed: false,
@@ -111,7 +108,7 @@ impl Inspector {
     fn listed(&mut self, names: &[String]) -> Result<Finding, FilesError> {
         let newest = mem::replace(&mut self.files, files_of(names)?).pop().filter(|_| self.only_durable);
         let is_new = |name: &&Name| newest.is_some_and(|it| it.log == name.log && it.number < name.number);
-        let begins = self.files.iter().filter(is_new).map(|name| name.first.max(self.from)).min();
+        let begins = self.files.iter().filter(is_new).map(|name| name.first.max(1)).min();
         let replaced = begins.filter(|first| Some(*first) < self.at);
         self.at = replaced.or(self.at);
         let Some(oldest) = self.files.iter().map(|name| name.first.max(1)).min() else {
