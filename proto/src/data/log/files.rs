@@ -948,7 +948,7 @@ impl Files {
         self.read_page(Reading { reader, at, limit, name, scan: Scan::from(offset), is_wanted: true });
     }
 
-    /// This reader is gone. It is answered, perhaps with nothing, as soon as the read that is under way has ended.
+    /// This reader is gone. It is answered, with no records, as soon as the read that is under way has ended.
     pub fn give_up(&mut self, reader: u64) {
         for what in self.pending.values_mut() {
             if let What::Read(reading) = what {
@@ -981,6 +981,8 @@ impl Files {
                 Step::End | Step::Newer => reading.lose(reading.limit, &mut parts),
             }
         }
+        // Else a replica would fetch damaged records for nobody.
+        parts.retain(|_| reading.is_wanted);
         let next = Cursor { at: reading.at, file: name.number, offset: rest.unwrap_or(reading.scan.end) };
         self.events.push_back(Event::Page(Page { reader: reading.reader, parts: Ok(parts), next }));
     }

@@ -168,7 +168,7 @@ impl Replicated {
             || Damage { end, reach, is_hole, is_reading: self.beside.look_for(start), ..Damage::default() };
         let damage = self.mending.damaged.entry(start).or_insert_with(new);
         // The first read may have failed, and a hole must not take all that it knew nothing of.
-        damage.end = damage.end.min(end);
+        (damage.end, damage.is_hole) = (damage.end.min(end), damage.is_hole || is_hole);
         if damage.is_unread {
             (page.parts, page.next) = (Err(StoreError::Io), Cursor::new(start));
         }
