@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use net_proto::rpc::Ran;
+use net_sdk::call::Cause;
 use net_sdk::db::{Models, NetDb};
 use net_sdk::log::WhenFull;
 use net_sdk::{Channel, rt};
@@ -179,9 +180,9 @@ fn the_room_of_such_nodes_has_its_limit() {
         let (log, mut found) = (mesh.connect(id(0)).await.expect("it is there").log("orders"), Vec::new());
         for _ in 0..3 {
             let error = log.append_all(&[vec![1; 600 << 10]]).await.expect_err("there is no majority");
-            found.push(error.ran());
+            found.push((error.ran(), matches!(error.cause(), Cause::Busy(wait) if !wait.is_zero())));
         }
         found
     });
-    assert_eq!(found, [Ran::Maybe, Ran::Maybe, Ran::No]);
+    assert_eq!(found, [(Ran::Maybe, false), (Ran::Maybe, false), (Ran::No, true)]);
 }

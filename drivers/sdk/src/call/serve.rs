@@ -77,22 +77,24 @@ impl Caller {
 pub struct Refused {
     status: Status,
     text: String,
+    /// Milliseconds after which to ask again; 0 if that is of no use here.
+    wait: u16,
 }
 
 impl Refused {
     /// The usual status, 0x8001.
     pub fn new(text: impl Into<String>) -> Self {
-        Self { status: Status::REFUSED, text: text.into() }
+        Self { status: Status::REFUSED, text: text.into(), wait: 0 }
     }
 
     /// A status of the application's, from 0x8002 to 0xffff, that callers match; others count as 0x8001.
     pub fn with_status(status: u16, text: impl Into<String>) -> Self {
-        Self { status: Status(status.max(Status::REFUSED.0)), text: text.into() }
+        Self { status: Status(status.max(Status::REFUSED.0)), text: text.into(), wait: 0 }
     }
 
     /// This caller may not. It hears that nothing happened: say so before anything does.
     pub fn not_allowed() -> Self {
-        Self { status: Status::UNAUTHORIZED, text: String::new() }
+        Self { status: Status::UNAUTHORIZED, text: String::new(), wait: 0 }
     }
 
     /// What the caller is told.
@@ -102,22 +104,27 @@ impl Refused {
 
     /// Nothing happened, and others may do it.
     pub(crate) fn busy() -> Self {
-        Self { status: Status::BUSY, text: String::new() }
+        Self { status: Status::BUSY, text: String::new(), wait: 0 }
+    }
+
+    /// The same, and the caller asks again after so many milliseconds, while it has time.
+    pub(crate) fn busy_for(wait: u16) -> Self {
+        Self { wait, ..Self::busy() }
     }
 
     /// Nothing happened: the name is taken, but not served for now.
     pub(crate) fn not_found() -> Self {
-        Self { status: Status::NOT_FOUND, text: String::new() }
+        Self { status: Status::NOT_FOUND, text: String::new(), wait: 0 }
     }
 
     /// Nothing happened, and the daemon is not here.
     pub(crate) fn moved() -> Self {
-        Self { status: Status::MOVED, text: String::new() }
+        Self { status: Status::MOVED, text: String::new(), wait: 0 }
     }
 
     /// The handler was dropped where it waited.
     pub(crate) fn ended() -> Self {
-        Self { status: Status::CANCELLED, text: String::new() }
+        Self { status: Status::CANCELLED, text: String::new(), wait: 0 }
     }
 }
 
@@ -527,7 +534,7 @@ where
 }
 
 pub(super) fn misunderstood(text: String) -> Answer {
-    refusal(Refused { status: Status::BAD_REQUEST, text })
+    refusal(Refused { status: Status::BAD_REQUEST, text, wait: 0 })
 }
 
 pub(super) const fn answer_of(body: Vec<u8>) -> Answer {
@@ -535,5 +542,10 @@ pub(super) const fn answer_of(body: Vec<u8>) -> Answer {
 }
 
 pub(super) fn refusal(refused: Refused) -> Answer {
-    Answer { status: refused.status, wait: 0, headers: Vec::new(), body: refused.text.into_bytes() }
+    Answer {
+        status: refused.status,
+        wait: refused.wait.into(),
+        headers: Vec::new(),
+        body: refused.text.into_bytes(),
+    }
 }

@@ -159,7 +159,7 @@ impl RemoteLog {
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
     /// name, too. `Ok`: they are committed. After an error with which the call [may have run](CallError::ran) they may be, all or none.
-    /// While too many records wait at that member it is [busy](crate::call::Cause::Busy), and has taken none.
+    /// While too many records wait at that member, it is asked again for half of the call's time. Then it is [busy](crate::call::Cause::Busy), and has taken none.
     /// A second call is another append: use [`Self::append_once`] for what you may have to repeat.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Call<u64> {
         let records = records.iter().map(|record| record.as_ref().to_vec()).collect();

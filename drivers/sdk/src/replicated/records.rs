@@ -20,6 +20,8 @@ pub(super) const PAGE: usize = 256 << 10;
 const EACH: usize = 64;
 /// or after this time. For records that are there, a slow disk has until so long before the call ends.
 const WAIT: Duration = Duration::from_secs(2);
+/// Milliseconds after which an append is sent again that has found no room.
+const FULL: u16 = 200;
 
 /// The name of the log, what is asked of it, and the number that it has to have.
 #[derive(Debug, Serialize, Deserialize)]
@@ -206,7 +208,7 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
 fn appended(outcome: Result<Result<u64, LogError>, ()>) -> Result<Answer, Refused> {
     match outcome {
         Ok(Err(LogError::Unsure)) | Err(()) => Err(Refused::ended()),
-        Ok(Err(LogError::Refused(net_proto::log::Refused::Full))) => Err(Refused::busy()),
+        Ok(Err(LogError::Refused(net_proto::log::Refused::Full))) => Err(Refused::busy_for(FULL)),
         Ok(position) => Ok(Answer::Position(position?)),
     }
 }
