@@ -16,7 +16,7 @@ use net_shell::runtime::{Bound, BoxFuture, Runtime, Timer, UdpOptions};
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
-use crate::holes::{damage, members, put};
+use crate::holes::{damage, members, put, restart_damaged};
 use crate::mended::LOG;
 
 /// One commit of the only voter is damaged, and for a while its reads fail and succeed in turn, each for so many ms. Then the log moves to
@@ -79,6 +79,30 @@ fn a_hole_takes_only_the_damaged_records_though_a_read_has_failed_there() {
     for period in [3, 5, 7, 11, 13, 17, 29] {
         assert_eq!(moved_off_a_failing_disk(period), vec![0..1; 1], "with {period} ms");
     }
+}
+
+#[test]
+fn a_reader_waits_for_no_voter_at_a_hole_though_a_read_has_failed_there() {
+    let mut all = Machines::apart(&[""; 3], |_, _| MS * 20);
+    all.open([0], |log| log.voters([id(0)]));
+    let [bad, _] = ["the damaged one", "the next one"].map(|text| put(&mut all, 0, text));
+    all.run_for(secs(2));
+    restart_damaged(&mut all, 0, &["the damaged one"]);
+    all.open(1..3, |log| log.voters([id(0)]));
+    members(&mut all, 1, &[0, 1, 2]);
+    all.crash(0);
+    all.run_for(secs(5));
+    let (disk, log) = (all.world.disk(1, LOG), all.log(1));
+    let read = || {
+        let mut tail = log.tail(Start::At(bad));
+        async move { rt::timeout(secs(10), tail.next()).await }
+    };
+    disk.fail_reads(disk.names().into_iter().filter(|it| it.starts_with('0')).collect());
+    all.begin(1, read());
+    all.run_for(MS * 15);
+    disk.fail_reads(BTreeSet::new());
+    let found = all.on(1, read());
+    assert!(matches!(found, Ok(Ok(Entry::Lost { .. }))), "{found:?}");
 }
 
 #[derive(Default)]

@@ -1,16 +1,23 @@
-//! Logs that somebody reads all the time.
+//! Readers that come all the time, follow a folder, or leave.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
 
 use net_proto::log::{Inspector, Part};
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Log, Start};
-use net_sdk::rt;
+use net_sdk::{ReplicatedLog, rt};
 use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
+use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
-use crate::holes::{elect, put};
-use crate::mended::LOG;
+use crate::holes::{damage, elect, put};
+use crate::mended::{LOG, write};
 
 #[test]
 fn a_log_closes_while_its_disk_is_read() {
@@ -59,17 +66,20 @@ fn who_follows_a_folder_gets_the_records_that_replace_others() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
     elect(&mut all, 0);
-    put(&mut all, 0, "one");
-    let (mut inspector, mut shown) = (Inspector::new(None, true), Vec::new());
+    let one = put(&mut all, 0, "one");
+    // The second one begins with the last record that will be replaced.
+    let mut followers = [None, Some(one + 3)].map(|from| (Inspector::new(from, true), Vec::new()));
     let mut look = |all: &Machines| {
-        follow(&mut inspector, &all.world.disk(0, LOG), &mut shown);
-        Vec::from_iter(shown.iter().map(|(_, text)| text.as_str())).join(" ")
+        followers.each_mut().map(|(inspector, shown)| {
+            follow(inspector, &all.world.disk(0, LOG), shown);
+            Vec::from_iter(shown.iter().map(|(_, text)| text.as_str())).join(" ")
+        })
     };
     all.world.partition(&[0], &[1, 2], true);
     let log = all.log(0);
     all.on(0, async move { drop(log.append_all(&["never"; 3])) });
     all.run_for(secs(4));
-    assert_eq!(look(&all), "one never never never");
+    assert_eq!(look(&all), ["one never never never", "never"]);
     all.crash(0);
     ["a", "b", "c", "d"].into_iter().for_each(|text| _ = put(&mut all, 1, text));
     all.world.partition(&[0], &[1, 2], false);
@@ -77,5 +87,70 @@ fn who_follows_a_folder_gets_the_records_that_replace_others() {
     all.open([0], |log| log);
     all.log(0);
     all.run_for(secs(4));
-    assert_eq!(look(&all), "one a b c d");
+    assert_eq!(look(&all), ["one a b c d", "a b c d"]);
+}
+
+/// Stands for readers on other threads: it has asked again by the time that the log's task looks.
+struct Eager {
+    log: ReplicatedLog,
+    reads: AtomicU64,
+    next: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
+}
+
+impl Wake for Eager {
+    fn wake(self: Arc<Self>) {
+        let (waker, Ok(mut next)) = (Waker::from(self.clone()), self.next.try_lock()) else { return };
+        while self.reads.load(SeqCst) < 5_000 {
+            let read = next.get_or_insert_with(|| {
+                let mut tail = self.log.tail(Start::At(1));
+                Box::pin(async move { _ = tail.next().await })
+            });
+            if read.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+                return;
+            }
+            *next = None;
+            self.reads.fetch_add(1, SeqCst);
+        }
+    }
+}
+
+/// What is trimmed takes no disk. While a turn lasts, the copy takes no message, and does not close.
+#[test]
+fn readers_do_not_keep_the_task_of_a_copy_in_one_turn() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    write(&mut all, 0, 700);
+    let eager = Arc::new(Eager { log: all.log(0), reads: 0.into(), next: None.into() });
+    let seen = all.on(0, async move {
+        eager.clone().wake();
+        let mut seen = Vec::new();
+        poll_fn(|cx| {
+            seen.push(eager.reads.load(SeqCst));
+            cx.waker().wake_by_ref();
+            if seen.len() < 20 { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+        seen
+    });
+    assert!(seen[19] > 100 && seen.windows(2).all(|it| it[1] - it[0] < 1_000), "{seen:?}");
+}
+
+#[test]
+fn nothing_is_fetched_for_a_reader_that_has_left() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let [bad, _] = ["the damaged one", "the next one"].map(|text| put(&mut all, 0, text));
+    all.run_for(secs(2));
+    (0..3).for_each(|host| all.crash(host));
+    for host in 0..2 {
+        damage(&mut all, host, b"the damaged one");
+        all.start(host);
+    }
+    all.open(0..2, |log| log);
+    let log = all.log(0);
+    all.run_for(secs(3));
+    all.world.disk(0, LOG).worsen(0, &DiskFault::Slow(MS * 50));
+    all.on(0, async move { _ = rt::timeout(MS * 10, log.tail(Start::At(bad)).next()).await });
+    all.run_for(secs(5));
+    assert_eq!(all.status(0).damaged, []);
 }

@@ -26,11 +26,14 @@ use net_proto::time::{Duration, Instant};
 
 use super::once::Names;
 use super::{Handle, Log, LogError, NAME, Over, RECENT, Role, Shared, State};
+use crate::apart::give_way;
 use crate::bell::{Bell, lock};
 use crate::hub::{Control, Planes};
 use crate::ports::Feed;
 use crate::runtime::{Runtime, Timer};
 
+/// After so many rounds the task lets others run, and takes its messages: readers that are answered at once may never leave it idle.
+const ROUNDS: u32 = 128;
 /// Events of the plane that wait for the task. Should more come, all links begin anew.
 const EVENTS: usize = 1024;
 /// How long a log that is closed waits for what was appended to be committed; and its receipts for the disk after that.
@@ -753,27 +756,33 @@ impl Task {
 
     /// Ready when the log is to end.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut is_first = true;
+        let mut rounds = 0;
         loop {
             self.shared.bell.doze(cx.waker());
             let now = self.shared.runtime.now();
             // Later questions ring for another turn. The only voter answers at once, so callers on other threads could keep it in this one.
-            if mem::take(&mut is_first) {
+            if rounds == 0 {
                 self.take_questions(now);
             }
+            rounds += 1;
             let (took, is_done) = self.take(now);
             // Records leave for the followers while they are written here.
-            if took | self.tell() | self.store(cx) {
+            let has_moved = took | self.tell() | self.store(cx);
+            if has_moved && rounds < ROUNDS {
                 continue;
             }
             if is_done || self.copy.failure().is_some() || self.until.is_some_and(|until| until <= now) {
                 return Poll::Ready(());
             }
             let due = self.copy.poll_timeout().into_iter().chain(self.until).min();
-            if self.timer.poll(cx, due).is_pending() {
+            if self.timer.poll(cx, due).is_ready() {
+                self.copy.handle_timeout(self.shared.runtime.now());
+            } else if !has_moved {
                 return Poll::Pending;
             }
-            self.copy.handle_timeout(self.shared.runtime.now());
+            if rounds >= ROUNDS {
+                return give_way(cx);
+            }
         }
     }
 
