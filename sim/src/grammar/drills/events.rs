@@ -72,6 +72,36 @@ pub(super) fn checkpoint(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
+/// The records are put back, and the checkpoint is not. That does harm only once the new log has grown beyond it, and the name opens then.
+pub(super) fn stale_checkpoint(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    let channel = open(crew, 1, MANY)?;
+    publish(crew, 1, &channel, 0..5)?;
+    crew.world.run_for(WATCH)?;
+    crew.copies(RECORDS, 1, DESK);
+    publish(crew, 1, &channel, 100..105)?;
+    (0..65).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    let files = crew.files(1, &format!("/fold-{}", Image::fold(CHANNEL)), "");
+    crew.holds("events: a member that keeps everything has a checkpoint", !files.is_empty())?;
+    crew.kills(1);
+    crew.copies(RECORDS, DESK, 1);
+    crew.records.clear();
+    crew.recovers(1)?;
+    // So many events are there before it has.
+    let early = crew.case([10, 5]);
+    if early > 5 {
+        let channel = open(crew, 1, MANY)?;
+        publish(crew, 1, &channel, 5..early)?;
+    }
+    (0..128).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    crew.kills(1);
+    crew.open(&[1])?;
+    let channel = open(crew, 1, MANY)?;
+    publish(crew, 1, &channel, early..15)?;
+    come(crew, 0..15)
+}
+
 /// A new member serves its events alone. The log keeps records for it until it is forgotten.
 pub(super) fn late(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;

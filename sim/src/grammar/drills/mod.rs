@@ -190,6 +190,7 @@ const ALL: &[(&str, Drill)] = &[
     ("each call that says `committed` meets a majority that cannot write", sweeps::calls),
     ("each commit of a copy is damaged in its turn", sweeps::commits),
     ("several voters stand in one term", leaders::split),
+    ("a recovered log grows beyond a checkpoint of the old one", events::stale_checkpoint),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
