@@ -117,8 +117,17 @@ fn live(plan: &Plan) -> Result<u64, Failure> {
         what: format!("no scenario is called {}", plan.scenario),
     })?;
     PANIC.take();
-    let (at, trace) = check::caught(|| run(plan).map(|w| (w.now(), w.trace())))?;
-    PANIC.take().map_or(Ok(trace), |panic| Err(Failure { at, node: None, what: format!("caught: {panic}") }))
+    let outcome = check::caught(|| run(plan).map(|w| (w.now(), w.trace())));
+    // The panic comes first: it names its line, and what failed may only follow from it.
+    match (outcome, PANIC.take()) {
+        (outcome, None) => outcome.map(|(_, trace)| trace),
+        (Ok((at, _)), Some(panic)) => {
+            Err(Failure { at, node: None, what: format!("{panic}; that was caught") })
+        }
+        (Err(failure), Some(panic)) => {
+            Err(Failure { what: format!("{panic}; then {}", failure.what), ..failure })
+        }
+    }
 }
 
 fn swarm(args: &[String]) -> Result<ExitCode, String> {
