@@ -49,6 +49,7 @@ pub struct Inspector {
 impl Inspector {
     /// Begins with the record at this position; with the oldest for `None`. `only_durable`: records are told once they are proven to be
     /// durable, at the latest a second after they were appended. Otherwise the newest may be in the system's memory only.
+    /// With it, begin no later than with the next record: a new file before that position counts as a [replacement](Finding::replaced).
     pub const fn new(from: Option<u64>, only_durable: bool) -> Self {
         Self {
             at: from,
