@@ -360,17 +360,14 @@ impl Files {
                     self.files.insert(0, file);
                 }
             }
-            (What::Read(Reading { reader, at, name, limit, .. }), Err(error)) => {
+            (What::Read(Reading { reader, at, name, limit, is_wanted, .. }), Err(error)) => {
                 let is_there = self.files.iter().any(|file| file.name == name);
-                if error == StoreError::NotFound && !is_there {
+                if error == StoreError::NotFound && !is_there && is_wanted {
                     // It was removed meanwhile.
                     self.read_before(reader, Cursor::new(at), limit);
                 } else {
-                    self.events.push_back(Event::Page(Page {
-                        reader,
-                        parts: Err(error),
-                        next: Cursor::new(at),
-                    }));
+                    let parts = if is_wanted { Err(error) } else { Ok(Vec::new()) };
+                    self.events.push_back(Event::Page(Page { reader, parts, next: Cursor::new(at) }));
                 }
             }
             (_, Err(error)) => self.fail(error.into()),
