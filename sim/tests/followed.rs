@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-use net_proto::log::{Inspector, Part};
+use net_proto::log::{Finding, Inspector, Part};
+use net_proto::replica::Missing;
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Log, Start};
 use net_sdk::{ReplicatedLog, rt};
@@ -14,10 +15,10 @@ use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::tally::KEEP;
+use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
 use crate::holes::{damage, elect, put};
-use crate::mended::{LOG, write};
+use crate::mended::{LOG, SNAPSHOTS, write};
 
 #[test]
 fn a_log_closes_while_its_disk_is_read() {
@@ -39,16 +40,20 @@ fn a_log_closes_while_its_disk_is_read() {
     });
 }
 
+pub fn look_at(inspector: &mut Inspector, disk: &Disk) -> Finding {
+    let stored = match inspector.ask() {
+        StoreOp::Read { file, offset, .. } => {
+            Stored::Data(disk.content(&file).expect("it is listed").split_off(offset as usize))
+        }
+        _ => Stored::Names(disk.names()),
+    };
+    inspector.handle(Ok(stored)).expect("it is a log")
+}
+
 /// As `net log tail --follow` does with a folder: adds what is new to the records that stand, by position.
 fn follow(inspector: &mut Inspector, disk: &Disk, shown: &mut Vec<(u64, String)>) {
     loop {
-        let stored = match inspector.ask() {
-            StoreOp::Read { file, offset, .. } => {
-                Stored::Data(disk.content(&file).expect("it is listed").split_off(offset as usize))
-            }
-            _ => Stored::Names(disk.names()),
-        };
-        let found = inspector.handle(Ok(stored)).expect("it is a log");
+        let found = look_at(inspector, disk);
         shown.retain(|(position, _)| found.replaced.is_none_or(|first| *position < first));
         for part in found.parts {
             let Part::Records { first, run } = part else { panic!("nothing is lost: {part:?}") };
@@ -88,6 +93,45 @@ fn who_follows_a_folder_gets_the_records_that_replace_others() {
     all.log(0);
     all.run_for(secs(4));
     assert_eq!(look(&all), ["one a b c d", "a b c d"]);
+}
+
+/// As `net log verify` finds it.
+fn missing(all: &Machines, host: u32) -> Missing {
+    let mut inspector = Inspector::new(None, false);
+    follow(&mut inspector, &all.world.disk(host, LOG), &mut Vec::new());
+    Missing::of(&inspector, &all.world.disk(host, SNAPSHOTS).names())
+}
+
+#[test]
+fn the_marks_of_a_copy_show_that_its_oldest_file_or_a_snapshot_is_gone() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)).keep(16 * KEEP));
+    let log = all.log(0);
+    let _count = all.on(0, async move { log.fold::<Tally<false>>().await.expect("it opens") });
+    write(&mut all, 0, 200);
+    // It begins behind records that it has never had.
+    all.open([3], |log| log.keep(KEEP));
+    write(&mut all, 3, 30);
+    (0..4).for_each(|host| all.crash(host));
+    for host in 0..4 {
+        assert_eq!(missing(&all, host), Missing::default(), "at {host}");
+        let (files, snapshots) = (all.world.disk(host, LOG), all.world.disk(host, SNAPSHOTS));
+        let mut inspector = Inspector::new(None, false);
+        follow(&mut inspector, &files, &mut Vec::new());
+        let [(oldest, first), (_, end), ..] = &Vec::from_iter(inspector.files())[..] else {
+            panic!("{host} has one file")
+        };
+        assert_eq!(*first == 1, host == 2, "only one has room for all");
+        files.hold().run(StoreOp::Remove { file: oldest.clone() }).expect("it is there");
+        for file in snapshots.names() {
+            // One from beside other files does not count.
+            snapshots.put(&format!("00000000{}", &file[8..]), &[]);
+            snapshots.hold().run(StoreOp::Remove { file }).expect("it is there");
+        }
+        let lost = Missing { records: Some(*first..*end), folds: vec!["count".into()] };
+        assert_eq!(missing(&all, host), lost, "at {host}");
+    }
 }
 
 /// Stands for readers on other threads: it has asked again by the time that the log's task looks.
@@ -139,7 +183,7 @@ fn readers_do_not_keep_the_task_of_a_copy_in_one_turn() {
 fn nothing_is_fetched_for_a_reader_that_has_left() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
-    let [bad, _] = ["the damaged one", "the next one"].map(|text| put(&mut all, 0, text));
+    let [bad, next] = ["the damaged one", "the next one"].map(|text| put(&mut all, 0, text));
     all.run_for(secs(2));
     (0..3).for_each(|host| all.crash(host));
     for host in 0..2 {
@@ -149,8 +193,14 @@ fn nothing_is_fetched_for_a_reader_that_has_left() {
     all.open(0..2, |log| log);
     let log = all.log(0);
     all.run_for(secs(3));
-    all.world.disk(0, LOG).worsen(0, &DiskFault::Slow(MS * 50));
-    all.on(0, async move { _ = rt::timeout(MS * 10, log.tail(Start::At(bad)).next()).await });
-    all.run_for(secs(5));
-    assert_eq!(all.status(0).damaged, []);
+    let disk = all.world.disk(0, LOG);
+    disk.worsen(0, &DiskFault::Slow(MS * 50));
+    for (from, fails) in [(bad, false), (next, true)] {
+        disk.fail_reads(disk.names().into_iter().filter(|_| fails).collect());
+        let log = log.clone();
+        all.on(0, async move { _ = rt::timeout(MS * 10, log.tail(Start::At(from)).next()).await });
+        all.run_for(secs(5));
+        assert_eq!(all.status(0).damaged, [], "the read fails: {fails}");
+        assert!(!disk.names().iter().any(|name| name.starts_with("patch")), "the read fails: {fails}");
+    }
 }

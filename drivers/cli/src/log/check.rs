@@ -4,16 +4,20 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use net_proto::codec::Wire;
 use net_proto::fold::Snapshot;
 use net_proto::log::{Gone, Part};
-use net_proto::replica::{REACHED, SNAPSHOTS};
+use net_proto::replica::{Form, Missing, REACHED, SNAPSHOTS, Saved};
 use serde_json::json;
 
-use super::reader::{Extent, Reader, failed};
+use super::reader::{Extent, Reader, failed, snapshots};
 use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, several, size};
+
+/// A copy that runs has noted in this time which files it has removed.
+const NOTED: Duration = Duration::from_secs(1);
 
 /// `net log ls`.
 pub fn ls(folder: &Path, output: Output) -> Result<()> {
@@ -97,8 +101,9 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     if is_copy && !reader.has_note(&note) && !reader.has_note(&read_note()) {
         others.push(REACHED.into());
     }
-    progress.clear();
     let (last, is_short) = (reader.at().saturating_sub(1), reader.is_short_of(&note));
+    let missing = lost_files(&mut reader)?;
+    progress.clear();
     if is_short {
         output.emit(&json!({"event": "short", "last": last}));
     } else if let Some(file) = torn {
@@ -130,6 +135,19 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
         output.emit(&json!({"event": "damaged", "file": file, "first": null, "last": null}));
         output.say(format!("{} is damaged or gone", folder.join(file).display()));
     }
+    if let Some(positions) = &missing.records {
+        let (first, last) = (positions.start, positions.end - 1);
+        lost += positions.end - positions.start;
+        output.emit(&json!({"event": "missing", "first": first, "last": last, "fold": null}));
+        output.say(format!(
+            "The oldest files are gone, with records {first} to {last}, and the copy has not noted that it removed them. \
+             That does no harm only if it trims, and was killed or full just then."
+        ));
+    }
+    for fold in &missing.folds {
+        output.emit(&json!({"event": "missing", "first": null, "last": null, "fold": fold}));
+        output.say(format!("{} has no file of `{fold}` any more", folder.join(SNAPSHOTS).display()));
+    }
     output.emit(&json!({
         "event": "verified", "records": records, "lost": lost, "files": log.files.len(), "bytes": log.bytes(),
     }));
@@ -140,12 +158,14 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
             "if the log has other voters, open it: the records come from them. Else use a backup, or the copy that has most",
         ));
     }
-    if damage.is_empty() && others.is_empty() {
+    if damage.is_empty() && others.is_empty() && missing == Missing::default() {
         return Ok(());
     }
     if damage.is_empty() {
-        let what =
-            format!("{} of this copy damaged, beside its records", several(others.len() as u64, "file"));
+        let what = match others.len() as u64 {
+            0 => "files of this copy are gone".into(),
+            count => format!("{} of this copy damaged, beside its records", several(count, "file")),
+        };
         return Err(Failure::new(Code::NotVerified, what).remedy(
             "if the log has other voters, open it: it gets from them what it needs. Keep no backup of it as it is",
         ));
@@ -159,20 +179,26 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     ))
 }
 
+/// What a copy has lost by its own marks. If it runs, it may have just removed or replaced files: so only what a later look misses, too.
+fn lost_files(reader: &mut Reader) -> Result<Missing> {
+    let mut missing = reader.missing()?;
+    if missing != Missing::default() {
+        std::thread::sleep(NOTED);
+        while !reader.look()?.is_end {}
+        let still = reader.missing()?;
+        missing.records.take_if(|it| still.records.is_none_or(|still| still.start != it.start));
+        missing.folds.retain(|fold| still.folds.contains(fold));
+    }
+    Ok(missing)
+}
+
 /// Those that stand in for the records which the copy of a replicated log has removed; their paths within its folder.
 fn damaged_snapshots(folder: &Path) -> Result<Vec<String>> {
     let within = folder.join(SNAPSHOTS);
-    let entries = match fs::read_dir(&within) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(Vec::new());
-        }
-        entries => entries.map_err(|error| failed(&within, &error))?,
-    };
     let mut damaged = Vec::new();
-    for entry in entries {
-        let file = entry?.file_name().to_string_lossy().into_owned();
+    for file in snapshots(folder)? {
         // Notes are empty, and what is still being written has no position in its name.
-        if !matches!(file.split('.').collect::<Vec<_>>()[..], [_, _, _, form] if form.contains('-')) {
+        if !matches!(Saved::in_file(&file), Some((_, Saved { form: Form::Blob { .. }, .. }))) {
             continue;
         }
         match fs::read(within.join(&file)) {

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use net_proto::log::{Finding, Inspector};
-use net_proto::replica::{is_cut_short, is_note_of};
+use net_proto::replica::{Missing, SNAPSHOTS, is_cut_short, is_note_of};
 use net_proto::storage::{StoreError, StoreOp, Stored};
 
 use super::unusable;
@@ -54,6 +54,11 @@ impl Reader {
         is_cut_short(note, &self.inspector)
     }
 
+    /// At the end: as [`Missing::of`].
+    pub fn missing(&self) -> Result<Missing> {
+        Ok(Missing::of(&self.inspector, &snapshots(&self.folder)?))
+    }
+
     /// The file that is read next, and from which byte on.
     pub fn place(&self) -> Option<(String, u64)> {
         match self.inspector.ask() {
@@ -77,6 +82,17 @@ fn names(folder: &Path) -> io::Result<Vec<String>> {
         names.extend(entry?.file_name().into_string());
     }
     Ok(names)
+}
+
+/// The names in the folder with the snapshots of a copy; none if there is no such folder.
+pub fn snapshots(folder: &Path) -> Result<Vec<String>> {
+    let within = folder.join(SNAPSHOTS);
+    match names(&within) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(Vec::new())
+        }
+        names => names.map_err(|error| failed(&within, &error)),
+    }
 }
 
 /// What the system said about a path.

@@ -242,6 +242,29 @@ fn a_copy_whose_snapshot_or_note_is_damaged_is_not_verified() {
 }
 
 #[test]
+fn a_copy_that_has_lost_its_oldest_file_is_not_verified() {
+    let site = Site::new();
+    // Files of 64 KiB, and room for all of them.
+    let config = "[[log]]\nname = \"orders\"\nreplicas = 1\nkeep = 262144\n";
+    std::fs::write(site.path("keeps"), config).expect("a file");
+    let (one, invite) = site.keeper("one", &[]);
+    for line in ["a".repeat(70_000), "b".into()] {
+        site.log(&invite, &["append", "orders"], &line, 0);
+    }
+    one.kill();
+    let folder = site.path("one/net-logs/orders");
+    let verify = || {
+        let done = run(&["log", "verify", &folder, "--json"]);
+        let missing = told(&done).into_iter().filter(|line| line["event"] == "missing");
+        (done.status.code(), Value::from_iter(missing.map(|line| line["first"].clone())))
+    };
+    assert_eq!(verify(), (Some(0), json!([])));
+    let files = std::fs::read_dir(&folder).expect("a folder").flatten().map(|file| file.path());
+    std::fs::remove_file(files.min().expect("it has files")).expect("it is there");
+    assert_eq!(verify(), (Some(5), json!([1])));
+}
+
+#[test]
 fn a_node_recovers_a_copy_that_does_not_open_and_restores_that_of_another() {
     let site = Site::new();
     let (one, invite) = site.keeper("one", &[]);

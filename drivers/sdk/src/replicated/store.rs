@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use net_proto::codec::Wire;
-use net_proto::exchange::{BlobId, Command, Event, Exchange, Has, List, State};
+use net_proto::exchange::{Command, Event, Exchange, Has, List, State};
 use net_proto::fold::Snapshot;
 use net_proto::replica::{Form, SNAPSHOTS, Saved};
 use net_proto::storage::{StoreError, StoreOp, Stored};
@@ -40,16 +40,8 @@ impl Store {
         Self { runtime, folder: log_folder.join(SNAPSHOTS), log: log as u32 }
     }
 
-    /// Its name has room for three bytes of its id.
-    pub fn file(&self, Saved { name, through, form }: &Saved) -> String {
-        let form = match form {
-            Form::Needed => "needed".into(),
-            Form::Blob { version, id: BlobId([a, b, c, ..]) } => {
-                format!("{version:02x}-{a:02x}{b:02x}{c:02x}")
-            }
-            Form::Forgotten => "forgotten".into(),
-        };
-        format!("{:08x}.{name}.{through:x}.{form}", self.log)
+    pub fn file(&self, saved: &Saved) -> String {
+        saved.file(self.log)
     }
 
     /// What is written of a fold's next snapshot: by a fetch, or by the fold.
@@ -58,18 +50,7 @@ impl Store {
     }
 
     fn parse(&self, file: &str) -> Option<Saved> {
-        let [_, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
-        let form = match form.split_once('-') {
-            Some((version, first)) => {
-                let mut id = BlobId([0; 32]);
-                id.0[..3].copy_from_slice(&u32::from_str_radix(first, 16).ok()?.to_be_bytes()[1..]);
-                Form::Blob { version: u8::from_str_radix(version, 16).ok()?, id }
-            }
-            None if form == "needed" => Form::Needed,
-            None => Form::Forgotten,
-        };
-        let saved = Saved { name: name.into(), through: u64::from_str_radix(through, 16).ok()?, form };
-        (Saved::is_name(name) && self.file(&saved) == file).then_some(saved)
+        Saved::in_file(file).filter(|(log, _)| *log == self.log).map(|(_, saved)| saved)
     }
 
     /// The fold of which this file is a fetched [part](Self::part).

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::files::{FilesError, files_of, holder};
-use super::format::{Found, Name, PAGE, Scan, Source, Step};
+use super::format::{Found, Marks, Name, PAGE, Scan, Source, Step};
 use super::reading::Reading;
 use super::{Gone, Part};
 use crate::storage::{StoreError, StoreOp, StoreResult, Stored};
@@ -44,6 +44,8 @@ pub struct Inspector {
     doubts: bool,
     /// A file that was listed, and not there.
     missing: Option<Name>,
+    /// As of the last commit that was read.
+    marks: Marks,
 }
 
 impl Inspector {
@@ -59,6 +61,7 @@ impl Inspector {
             place: None,
             doubts: false,
             missing: None,
+            marks: Marks::new(),
         }
     }
 
@@ -75,6 +78,11 @@ impl Inspector {
     /// How far it has read whole commits: the number of the log, that of a file, and the offset in that.
     pub(crate) fn reached(&self) -> Option<(u64, (u32, u64))> {
         self.place.map(|(name, scan)| (name.log, (name.number, scan.end)))
+    }
+
+    /// The value of a mark after the last commit that it has read.
+    pub(crate) fn marked(&self, key: &[u8]) -> Option<&[u8]> {
+        self.marks.get(key).map(Vec::as_slice)
     }
 
     /// What it has to know next: the names in the log's folder, or a part of a file.
@@ -142,7 +150,13 @@ impl Inspector {
             let end = reading.scan.end;
             let step = if reading.at < reading.limit { reading.scan.next(&source) } else { Step::End };
             match step {
-                Step::Found(found) => {
+                Step::Found(mut found) => {
+                    // The first commit of a file has all.
+                    if found.offset == 0 {
+                        self.marks.clear();
+                    }
+                    self.marks.extend(mem::take(&mut found.content.marks));
+                    self.marks.retain(|_, value| !value.is_empty());
                     if let Some(before) = last.take() {
                         reading.take(before, &mut parts);
                         has_taken = true;

@@ -1,6 +1,7 @@
 //! A replica's records: in the files of a log, and the newest ones in memory.
 
 use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
@@ -9,13 +10,13 @@ use super::lineage::Lineage;
 use super::message::{MAX_EARLIER, MAX_RUNS, Message};
 use super::reserve::{MARKS, Outlook, Reserve};
 use super::wire::is_own;
-use super::{Hole, Kept, Write};
+use super::{Hole, Kept, Saved, Write};
 use crate::codec::Wire;
 use crate::log::{Files, REPLICA, Run};
 use crate::time::Instant;
 
 /// The key of the mark with the [`Summary`]; that with the [`Kept`] is [`REPLICA`].
-const SUMMARY: &[u8] = b"replica:summary";
+pub(super) const SUMMARY: &[u8] = b"replica:summary";
 /// The key of the mark that says which records a copy has from before it began anew.
 const EARLIER: &[u8] = b"replica:earlier";
 /// The key of the mark with the [`Lineage`], as its message has it.
@@ -67,12 +68,18 @@ impl Summary {
         [log, owner, kept, end, applied, visible, gone].into_iter().flat_map(u64::to_le_bytes).collect()
     }
 
-    fn read(bytes: &[u8]) -> Option<Self> {
+    pub fn read(bytes: &[u8]) -> Option<Self> {
         let ([log, owner, kept, end, applied, visible, gone], []) = bytes.as_chunks() else { return None };
         let [log, owner, kept, end, applied, visible, gone] =
             [log, owner, kept, end, applied, visible, gone].map(|number| u64::from_le_bytes(*number));
         Some(Self { log, owner, kept, end, applied, visible, gone })
     }
+}
+
+/// The names in a mark [`FOLDS`].
+pub(super) fn folds_in(mark: Option<&[u8]>) -> Vec<String> {
+    let names = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default();
+    names.split(' ').filter(|name| Saved::is_name(name)).map(String::from).collect()
 }
 
 /// The marks of a copy do not fit together.
@@ -614,7 +621,6 @@ fn need(write: &Write, keeps_all: bool) -> u64 {
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeMap;
-    use alloc::string::String;
 
     use super::*;
     use crate::log::Sizes;

@@ -3,6 +3,7 @@
 //! Nobody decides anything here. Each copy holds one snapshot of each fold, says so, and fetches any that [replaces](Saved::replaces) it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -49,6 +50,35 @@ impl Saved {
     pub fn is_name(name: &str) -> bool {
         (1..=64).contains(&name.len())
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    }
+
+    /// Its file in the folder [`SNAPSHOTS`] of a copy, if the number of that one's files ends with `log`. The name has room for three bytes of an id.
+    pub fn file(&self, log: u32) -> String {
+        let form = match self.form {
+            Form::Needed => "needed".into(),
+            Form::Blob { version, id: BlobId([a, b, c, ..]) } => {
+                format!("{version:02x}-{a:02x}{b:02x}{c:02x}")
+            }
+            Form::Forgotten => "forgotten".into(),
+        };
+        format!("{log:08x}.{}.{:x}.{form}", self.name, self.through)
+    }
+
+    /// What has such a [file](Self::file), and the number that was given for that. The rest of an id is zeros.
+    pub fn in_file(file: &str) -> Option<(u32, Self)> {
+        let [log, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
+        let form = match form.split_once('-') {
+            Some((version, first)) => {
+                let mut id = BlobId([0; 32]);
+                [_, id.0[0], id.0[1], id.0[2]] = u32::from_str_radix(first, 16).ok()?.to_be_bytes();
+                Form::Blob { version: u8::from_str_radix(version, 16).ok()?, id }
+            }
+            None if form == "needed" => Form::Needed,
+            None => Form::Forgotten,
+        };
+        let saved = Self { name: name.into(), through: u64::from_str_radix(through, 16).ok()?, form };
+        let log = u32::from_str_radix(log, 16).ok()?;
+        (Self::is_name(name) && saved.file(log) == file).then_some((log, saved))
     }
 
     /// Whether a copy that holds `other` of the same fold takes this one instead. An older program's snapshot replaces no newer one's.

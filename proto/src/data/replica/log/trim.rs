@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::{Base, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
-use crate::replica::disk::FOLDS;
+use crate::replica::disk::{FOLDS, folds_in};
 use crate::replica::message::Message;
 use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over, put_last};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
@@ -158,8 +158,7 @@ impl Replicated {
 
     /// The folds for which this copy has promised to keep records, as its marks have them: the files that say so may be lost.
     pub fn promised(&self) -> Vec<String> {
-        let names = self.disk.files.marked(FOLDS).and_then(|it| str::from_utf8(it).ok()).unwrap_or_default();
-        names.split(' ').filter(|name| Saved::is_name(name)).map(String::from).collect()
+        folds_in(self.disk.files.marked(FOLDS))
     }
 
     /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.
