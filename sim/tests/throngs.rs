@@ -1,11 +1,18 @@
 //! Very many use a replicated log at once.
 
+use std::future::poll_fn;
+use std::mem;
+use std::pin::Pin;
+use std::task::Poll;
+
+use net_proto::log::Inspector;
 use net_sdk::log::{LogError, Start};
 use net_sdk::{ReplicatedLog, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
+use crate::followed::look_at;
 use crate::forgetful::three;
 use crate::holes::elect;
 use crate::mended::{LOG, write};
@@ -28,6 +35,48 @@ fn readers_that_are_behind_hold_up_no_commit_and_depose_no_leader() {
     assert!(took < 100 * MS, "{took:?}");
     readers.iter().for_each(|reader| all.end(reader).expect("each has its turn"));
     assert_eq!(all.status(0).term, term);
+}
+
+/// The log's task runs after each append, as on tokio when a caller wakes it. Else the first two of a round would have a batch each.
+#[test]
+fn callers_that_append_again_after_their_receipts_share_a_batch() {
+    for host in 0..2 {
+        let mut all = three(3, u64::MAX);
+        let log = all.log(host);
+        all.on(host, async move {
+            for _ in 0..100 {
+                let mut receipts = Vec::new();
+                for _ in 0..8 {
+                    receipts.push(log.append("one").expect("room"));
+                    let mut has_yielded = false;
+                    let others = poll_fn(|cx| {
+                        if mem::replace(&mut has_yielded, true) {
+                            return Poll::Ready(());
+                        }
+                        cx.waker().wake_by_ref();
+                        Poll::Pending
+                    });
+                    others.await;
+                }
+                let all_of_them = poll_fn(|cx| {
+                    receipts
+                        .retain_mut(|receipt| Pin::new(receipt).poll(cx).map(Result::unwrap).is_pending());
+                    if receipts.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+                });
+                all_of_them.await;
+            }
+        });
+        let (disk, mut inspector) = (all.world.disk(host, LOG), Inspector::new(None, false));
+        let mut batches = 0;
+        loop {
+            let found = look_at(&mut inspector, &disk);
+            batches += found.parts.len();
+            if found.is_end {
+                break;
+            }
+        }
+        assert!((100..200).contains(&batches), "{batches} at {host}");
+    }
 }
 
 /// So many, each with a new name, all at once.
