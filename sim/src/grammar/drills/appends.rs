@@ -1,7 +1,7 @@
 //! The limits of what a member takes.
 
 use net_sdk::log::{Entry, LogError, Refused, Start};
-use net_sdk::rt;
+use net_sdk::{CallError, rt};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
@@ -26,12 +26,12 @@ pub(super) fn refused(crew: &mut Crew) -> Outcome {
         })?;
         crew.equal("refused: such a record, by each call", taken, [false; 4])?;
     }
-    crew.fails(
-        DESK,
-        "refused: events of a caller",
-        async move { remote.append_all(&[forged]).await },
-        |_| true,
-    )?;
+    let taken = crew.does(DESK, "refused: at once", async move {
+        let (two, name) = ([b"one".to_vec(), forged], remote.append_name().await?);
+        let once = remote.append_once(name, &two).await.is_ok();
+        Ok::<_, CallError>([once, remote.append_all(&two).await.is_ok()])
+    })?;
+    crew.equal("refused: events of a caller, by each call", taken, [false; 2])?;
     let latest = crew.latest(1)?;
     crew.equal("refused: nothing is appended", latest, last)
 }

@@ -130,3 +130,23 @@ pub(super) fn shared(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// A voter that has elected the next leader loses its copy, and then meets only the old one.
+pub(super) fn wiped(crew: &mut Crew) -> Outcome {
+    let openings =
+        [crew.begin_to_open(&[1], &|log| log.silence(7 * WATCH))?, crew.begin_to_open(&[2, 3], &|log| log)?];
+    crew.have_opened(&VOTERS, &Vec::from_iter(openings.into_iter().flatten()))?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    let last = crew.appends(3, Kind::Plain, 0)?;
+    crew.closes(2)?;
+    crew.wipes(2);
+    crew.cuts(1, false);
+    crew.cuts(3, true);
+    let _opening = crew.begin_to_open(&[2], &|log| log)?;
+    let log = crew.log(1);
+    let calls = [crew.begins(1, async move { log.latest().await })];
+    crew.wait("linearizable: a new copy makes no majority for the latest", 3 * WATCH, &calls)?;
+    crew.holds("linearizable: it lacks a confirmed record", crew.log(1).last() < last)
+}

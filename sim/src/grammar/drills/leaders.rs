@@ -144,3 +144,25 @@ pub(super) fn split(crew: &mut Crew) -> Outcome {
     }
     nodes.into_iter().try_for_each(|node| crew.has_all(node))
 }
+
+/// As [`slow`], but somebody has asked for that leader.
+pub(super) fn slow_and_chosen(crew: &mut Crew) -> Outcome {
+    crew.found(16 * KEEP)?;
+    crew.elects(2)?;
+    let (log, id) = (crew.log(1), crew.id(1));
+    if crew.case([false, true]) {
+        crew.does(1, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+        crew.shows(1, "asked: the preferred voter leads", 2 * WATCH, &|it| it.leader == Some(id))?;
+    } else {
+        crew.elects(1)?;
+    }
+    crew.folder(1, RECORDS).worsen(0, &DiskFault::Slow(ms(300)));
+    (0..3).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    for _ in 0..120 {
+        let leader = crew.status(2)?.leader;
+        crew.equal("asked: a chosen leader stays though its disk is slow", leader, Some(id))?;
+        drop(crew.begins_to_append(2, Kind::Plain.record(300_000)));
+        crew.world.run_for(ms(100))?;
+    }
+    Ok(())
+}

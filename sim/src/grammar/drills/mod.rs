@@ -191,6 +191,13 @@ const ALL: &[(&str, Drill)] = &[
     ("each commit of a copy is damaged in its turn", sweeps::commits),
     ("several voters stand in one term", leaders::split),
     ("a recovered log grows beyond a checkpoint of the old one", events::stale_checkpoint),
+    ("a leader that was replaced meets a voter with a new copy", latest::wiped),
+    ("a record in doubt is the last one that was removed", trimmed::at_base),
+    ("a member returns to a log that has had many terms", returns::many_terms),
+    ("the disk of a chosen leader is slow", leaders::slow_and_chosen),
+    ("the state of a learner is compared", updates::learner_compared),
+    ("a member has only heard of a state when it could trim", states::only_heard_of),
+    ("a file that replaces records is still empty", returns::empty_replacement),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -5,11 +5,13 @@ use std::sync::mpsc::channel;
 use net_sdk::rt;
 
 use super::LEAPT;
-use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{Kind, LENIENT, OLD, Tally};
+use crate::grammar::replicas::outages;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 use crate::sometimes;
+use crate::world::World;
 
 /// It keeps what it had before each gap, not only before the last one.
 pub(super) fn archive(crew: &mut Crew) -> Outcome {
@@ -182,4 +184,45 @@ pub(super) fn loner(crew: &mut Crew) -> Outcome {
     crew.have_opened(&[LONER], &calls)?;
     crew.latest(LONER)?;
     crew.has_all(LONER)
+}
+
+/// A member is away for a few terms, when the log has had more than a lineage remembers.
+pub(super) fn many_terms(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    (0..70).try_for_each(|turn| crew.elects(1 + turn % 2))?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.stops(3)?;
+    (0..4).try_for_each(|turn| crew.elects(1 + turn % 2))?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.open(&[3])?;
+    crew.appends(3, Kind::Plain, 0)?;
+    for node in VOTERS {
+        let strangers = crew.status(node)?.strangers;
+        crew.equal("one: copies of one history are no strangers", strangers, Vec::new())?;
+    }
+    crew.has_all(3)
+}
+
+/// The disk of an old leader still writes a record when the next one replaces it. So the last commit before the new file has its newest marks.
+pub(super) fn empty_replacement(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.partition(&[1, SPARE], &[DESK, 2, 3], true);
+    [1, SPARE].into_iter().for_each(|node| crew.folder(node, RECORDS).stall());
+    let _receipt = crew.begins_to_append(1, Kind::Marked.record(0));
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.cuts(1, false);
+    crew.world.run_for(2 * WATCH)?;
+    let folder = crew.folder(1, RECORDS);
+    let mut images = folder.images();
+    folder.go_on();
+    let is_replaced: &mut dyn FnMut(&World) -> bool = &mut |_| {
+        images = folder.images();
+        !images.is_empty()
+    };
+    crew.world.eventually(PATIENCE, "healed: records are replaced", is_replaced)?;
+    let verdict = images.iter().try_for_each(|image| outages::remembers(crew.id(1), image));
+    crew.equal("outage: an empty file hides nothing", verdict, Ok(()))
 }

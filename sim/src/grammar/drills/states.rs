@@ -3,7 +3,7 @@
 use net_sdk::LogError;
 use net_sdk::fold::{self, Fold, FoldError};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 
@@ -196,4 +196,20 @@ pub(super) fn uneven(crew: &mut Crew) -> Outcome {
     VOTERS.chunks(at_once).try_for_each(|nodes| crew.compute(nodes, LENIENT))?;
     let (first, last) = (crew.account(1)?, crew.account(3)?);
     crew.equal("state: all have done without the same records", first, last)
+}
+
+/// A member has only heard of a state, as its note of that waits for the disk. Nobody makes a snapshot.
+pub(super) fn only_heard_of(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(3, SNAPSHOTS).stall();
+    crew.compute(&[1], OLD)?;
+    crew.rests(1)?;
+    crew.appends(3, Kind::Marked, 0)?;
+    (0..2).try_for_each(|_| crew.floods(2))?;
+    crew.world.run_for(WATCH)?;
+    let have = VOTERS.map(|node| crew.place(node, b"a record: Marked").is_some());
+    crew.folder(3, SNAPSHOTS).go_on();
+    crew.equal("covered: no voter removes a record that is in no snapshot", have, [true; 3])
 }

@@ -2,7 +2,9 @@
 
 use net_sdk::log::{Entry, LogError, Refused, Stall, Start};
 
-use super::crew::{ALL, Crew, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{
+    ALL, Crew, DESK, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
 use super::tally::{Kind, OLD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -234,4 +236,52 @@ pub(super) fn unheard(crew: &mut Crew) -> Outcome {
     let (rule, call) =
         ("state: no change is done while the new voter may lack it", async move { log.members(ids).await });
     crew.fails(3, rule, call, |why| why.to_string().contains("snapshot"))
+}
+
+/// A member does not hear that its record is committed. The others trim, and the base comes to lie before it, at it, or behind it.
+pub(super) fn at_base(crew: &mut Crew) -> Outcome {
+    const SIZE: usize = 8 << 10;
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    for before in 0..4 {
+        // The file of the leader is filled until so much is left.
+        let left = 700 * before;
+        let end = loop {
+            let probe = Kind::Marked.numbered(crew.rng.below(1 << 30) as usize, 40);
+            let call = crew.begins_to_append(1, probe.clone());
+            crew.succeeds("available: a record is confirmed", &call)?;
+            crew.world.run_for(ms(300))?;
+            match crew.place(1, &probe) {
+                Some((_, at)) if at < 3 * KEEP as usize / 4 => break at,
+                _ => crew.appends(1, Kind::Plain, SIZE)?,
+            };
+        };
+        crew.appends(1, Kind::Plain, KEEP as usize - end - left)?;
+        crew.latest(3)?;
+        crew.world.run_for(ms(300))?;
+        [DESK, 1, 2].into_iter().for_each(|node| crew.world.link(node, 3).config.cut = true);
+        let record = Kind::Marked.numbered(before, 900);
+        let receipt = crew.begins_to_append(3, record.clone());
+        crew.world.run_for(ms(300))?;
+        crew.cuts(3, true);
+        let position = crew.latest(1)?;
+        let file = crew.place(1, &record[..40]).map(|(file, _)| file);
+        crew.holds("available: the leader has got the record", file.is_some())?;
+        for _ in 0..4 * KEEP as usize / SIZE {
+            if crew.files(1, RECORDS, "0").first() <= file.as_ref() {
+                crew.appends(1, Kind::Plain, SIZE)?;
+                crew.world.run_for(ms(100))?;
+            }
+        }
+        // Now it is not in their memory, nor in a lane.
+        [1, 2].into_iter().try_for_each(|node| crew.closes(node))?;
+        crew.open(&[1, 2])?;
+        crew.elects(1)?;
+        crew.cuts(3, false);
+        match crew.ends("available: a receipt is settled", &receipt)? {
+            Err(LogError::Unsure) => {}
+            said => crew.equal("once: a record in doubt is not appended again", said, Ok(position))?,
+        }
+    }
+    Ok(())
 }

@@ -218,3 +218,18 @@ fn repair(crew: &mut Crew) -> Outcome {
     }
     crew.agree(&VOTERS, &[])
 }
+
+/// States are compared with those of all members, also of one without a vote.
+pub(super) fn learner_compared(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.compute(&[1, 2, 3, SPARE], OLD)?;
+    crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    let asks = crew.case([1, SPARE]);
+    let others = [1, 2, 3, SPARE].into_iter().filter(|node| *node != asks);
+    let (log, mut due) = (crew.log(asks), Vec::from_iter(others.map(|node| (crew.id(node), Verdict::Same))));
+    due.sort_by_key(|(member, _)| *member);
+    let found = crew.on(asks, "compared: it ends", async move { log.compare(Tally::<OLD>::NAME).await })?;
+    crew.equal("compared: each other member is", found, Some(due))
+}

@@ -23,7 +23,7 @@ mod later;
 mod ledger;
 mod lists;
 mod marks;
-mod outages;
+pub(super) mod outages;
 pub(super) mod promises;
 mod ruins;
 mod scarce;

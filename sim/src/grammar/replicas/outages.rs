@@ -32,7 +32,7 @@ fn open<'a>(
 }
 
 /// Whether a copy knows as much with a new file of records, which is still empty, as it did without.
-fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
+pub(in crate::grammar) fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
     let Some(Ok((term, committed))) = new.starts_with('0').then(|| open(me, files.iter())) else {
         return Ok(());
     };
