@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use net_proto::log::{Finding, Inspector, Part};
-use net_proto::replica::Missing;
+use net_proto::replica::{Missing, is_gap};
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Log, Start};
 use net_sdk::{ReplicatedLog, rt};
@@ -131,6 +131,46 @@ fn the_marks_of_a_copy_show_that_its_oldest_file_or_a_snapshot_is_gone() {
         }
         let lost = Missing { records: Some(*first..*end), folds: vec!["count".into()] };
         assert_eq!(missing(&all, host), lost, "at {host}");
+    }
+}
+
+#[test]
+fn the_gap_of_an_archive_is_no_damage_and_the_loss_of_its_files_before_that_is() {
+    // The second one has trimmed before it became an archive.
+    for keep in [u64::MAX, KEEP] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+        all.open([2], move |log| log.voters([0, 1, 2].map(id)).keep(keep));
+        let had = write(&mut all, 0, 100)[99];
+        all.crash(2);
+        write(&mut all, 0, 100);
+        all.start(2);
+        all.open([2], |log| log);
+        let last = write(&mut all, 2, 1)[0];
+        all.crash(2);
+
+        let files = all.world.disk(2, LOG);
+        let look = || {
+            let (mut inspector, mut lost) = (Inspector::new(None, false), Vec::new());
+            loop {
+                let found = look_at(&mut inspector, &files);
+                for part in found.parts {
+                    let Part::Lost { positions, .. } = part else { continue };
+                    lost.push(positions);
+                }
+                if found.is_end {
+                    return (inspector, lost);
+                }
+            }
+        };
+        let (inspector, lost) = look();
+        let [gap] = &lost[..] else { panic!("{lost:?}") };
+        let are_gaps = [gap.clone(), had..gap.end, last..last + 1].map(|it| is_gap(&it, &inspector));
+        assert_eq!((are_gaps, Missing::of(&inspector, &[])), ([true, false, false], Missing::default()));
+
+        let (oldest, first) = inspector.files().next().expect("it has files");
+        files.hold().run(StoreOp::Remove { file: oldest }).expect("it is there");
+        assert_eq!(Missing::of(&look().0, &[]).records.map(|it| it.start), Some(first));
     }
 }
 

@@ -70,7 +70,7 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     let read_note = || fs::read(folder.join(REACHED)).unwrap_or_default();
     let (note, mut is_copy) = (read_note(), folder.join(REACHED).exists());
     let mut reader = Reader::new(folder, None, false);
-    let (mut records, mut lost, mut damage, mut holes) = (0, 0, Vec::new(), Vec::new());
+    let (mut records, mut damage, mut holes) = (0, Vec::new(), Vec::new());
     let torn = loop {
         let found = reader.look()?;
         if let Some((file, offset)) = reader.place() {
@@ -84,10 +84,7 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
                     holes.push((first, first + u64::from(run.len()) - 1));
                 }
                 Part::Records { run, .. } => records += u64::from(run.len()),
-                Part::Lost { positions, why: Gone::Damaged } => {
-                    lost += positions.end - positions.start;
-                    damage.push((found.file.clone(), positions));
-                }
+                Part::Lost { positions, why: Gone::Damaged } => damage.push((found.file.clone(), positions)),
                 // Removed to make room meanwhile: that is no damage.
                 Part::Lost { .. } => {}
             }
@@ -103,6 +100,9 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     }
     let (last, is_short) = (reader.at().saturating_sub(1), reader.is_short_of(&note));
     let missing = lost_files(&mut reader)?;
+    let gaps = Vec::from_iter(damage.extract_if(.., |(_, positions)| reader.has_gap_at(positions)));
+    let all = damage.iter().map(|(_, positions)| positions).chain(&missing.records);
+    let lost: u64 = all.map(|positions| positions.end - positions.start).sum();
     progress.clear();
     if is_short {
         output.emit(&json!({"event": "short", "last": last}));
@@ -118,6 +118,13 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
         output.emit(&json!({"event": "hole", "first": first, "last": last}));
         output.say(format!(
             "Records {first} to {last} never came here: all voters had lost them. No file is damaged by that."
+        ));
+    }
+    for (_, positions) in gaps {
+        let (first, last) = (positions.start, positions.end - 1);
+        output.emit(&json!({"event": "gap", "first": first, "last": last}));
+        output.say(format!(
+            "Records {first} to {last} never came here: the others had trimmed them. No file is damaged by that."
         ));
     }
     for (file, positions) in &damage {
@@ -137,7 +144,6 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     }
     if let Some(positions) = &missing.records {
         let (first, last) = (positions.start, positions.end - 1);
-        lost += positions.end - positions.start;
         output.emit(&json!({"event": "missing", "first": first, "last": last, "fold": null}));
         output.say(format!(
             "The oldest files are gone, with records {first} to {last}, and the copy has not noted that it removed them. \

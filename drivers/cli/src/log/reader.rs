@@ -2,10 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use net_proto::log::{Finding, Inspector};
-use net_proto::replica::{Missing, SNAPSHOTS, is_cut_short, is_note_of};
+use net_proto::replica::{Missing, SNAPSHOTS, is_cut_short, is_gap, is_note_of};
 use net_proto::storage::{StoreError, StoreOp, Stored};
 
 use super::unusable;
@@ -52,6 +53,11 @@ impl Reader {
     /// At the end: as [`is_cut_short`].
     pub fn is_short_of(&self, note: &[u8]) -> bool {
         is_cut_short(note, &self.inspector)
+    }
+
+    /// At the end: as [`is_gap`].
+    pub fn has_gap_at(&self, positions: &Range<u64>) -> bool {
+        is_gap(positions, &self.inspector)
     }
 
     /// At the end: as [`Missing::of`].

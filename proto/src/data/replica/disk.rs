@@ -18,7 +18,7 @@ use crate::time::Instant;
 /// The key of the mark with the [`Summary`]; that with the [`Kept`] is [`REPLICA`].
 pub(super) const SUMMARY: &[u8] = b"replica:summary";
 /// The key of the mark that says which records a copy has from before it began anew.
-const EARLIER: &[u8] = b"replica:earlier";
+pub(super) const EARLIER: &[u8] = b"replica:earlier";
 /// The key of the mark with the [`Lineage`], as its message has it.
 const LINEAGE: &[u8] = b"replica:lineage";
 /// The key of the mark with the names of the folds that are not forgotten. Spaces part them.
@@ -80,6 +80,13 @@ impl Summary {
 pub(super) fn folds_in(mark: Option<&[u8]>) -> Vec<String> {
     let names = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default();
     names.split(' ').filter(|name| Saved::is_name(name)).map(String::from).collect()
+}
+
+/// The positions in a mark [`EARLIER`].
+pub(super) fn earlier_in(mark: Option<&[u8]>) -> impl Iterator<Item = Range<u64>> {
+    let (numbers, _) = mark.unwrap_or_default().as_chunks::<8>();
+    let all = numbers.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
+    all.map(|[first, end]| first..end)
 }
 
 /// The marks of a copy do not fit together.
@@ -466,7 +473,7 @@ impl Disk {
     /// The copy begins anew. If it keeps everything, what readers have seen stays for them.
     fn mark_earlier(&mut self) -> Result<(), Unsound> {
         let Summary { gone, visible, applied, .. } = self.summary;
-        let shown = (gone < visible).then_some(gone + 1..applied + 1);
+        let shown = (gone < visible).then_some(self.files.oldest().max(gone + 1)..applied + 1);
         let all: Vec<_> = self.earlier().chain(shown).filter(|_| self.keeps_all).collect();
         let newest = all.iter().skip(all.len().saturating_sub(MAX_EARLIER));
         let value: Vec<u8> = newest.flat_map(|it| [it.start, it.end]).flat_map(u64::to_le_bytes).collect();
@@ -476,9 +483,8 @@ impl Disk {
 
     /// The positions that it has from before it began anew. What the files have between them may not be committed.
     pub fn earlier(&self) -> impl Iterator<Item = Range<u64>> {
-        let (numbers, _) = self.files.marked(EARLIER).unwrap_or_default().as_chunks::<8>();
-        let all = numbers.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
-        all.map(|[first, end]| first.max(self.files.oldest())..end).filter(|it| !it.is_empty())
+        let all = earlier_in(self.files.marked(EARLIER));
+        all.map(|it| it.start.max(self.files.oldest())..it.end).filter(|it| !it.is_empty())
     }
 
     /// The positions in a row that a reader at this one is among, or comes to next.

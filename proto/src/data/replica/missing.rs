@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::disk::{FOLDS, SUMMARY, Summary, folds_in};
+use super::disk::{EARLIER, FOLDS, SUMMARY, Summary, earlier_in, folds_in};
 use super::{Kept, Saved};
 use crate::codec::Wire;
 use crate::log::{Inspector, REPLICA};
@@ -23,11 +23,8 @@ impl Missing {
     /// Of the copy that this inspector has read to its end. `snapshots` are the names in its folder [`SNAPSHOTS`](super::SNAPSHOTS), listed
     /// after that. A log that is not replicated misses nothing.
     pub fn of(inspector: &Inspector, snapshots: &[String]) -> Self {
-        let kept = inspector.marked(REPLICA).and_then(|it| Kept::decode_exact(it).ok());
-        let summary = inspector.marked(SUMMARY).and_then(Summary::read);
-        let gone = kept.zip(summary).map(|(kept, summary)| kept.outline.base.position.max(summary.gone));
         let oldest = inspector.files().map(|(_, first)| first).min();
-        let records = gone.zip(oldest).map(|(gone, oldest)| gone.saturating_add(1)..oldest);
+        let records = first_kept(inspector).zip(oldest).map(|(first, oldest)| first..oldest);
 
         let log = inspector.reached().map(|(log, _)| log as u32);
         let held = snapshots.iter().filter_map(|file| Saved::in_file(file));
@@ -36,4 +33,21 @@ impl Missing {
         folds.retain(|name| !held.contains(name));
         Self { records: records.filter(|it| !it.is_empty()), folds }
     }
+}
+
+/// The first position that a copy has by its marks.
+fn first_kept(inspector: &Inspector) -> Option<u64> {
+    let base = Kept::decode_exact(inspector.marked(REPLICA)?).ok()?.outline.base.position;
+    let gone = Summary::read(inspector.marked(SUMMARY)?)?.gone;
+    // What it has from before a gap goes before anything behind that does.
+    let earlier = earlier_in(inspector.marked(EARLIER)).next().filter(|_| base <= gone);
+    Some(earlier.map_or(base.max(gone).saturating_add(1), |positions| positions.start))
+}
+
+/// Whether the copy that this inspector has read to its end does without these records, as the others had trimmed them when it came to
+/// them. It looks like damage in its files, and is none.
+pub fn is_gap(positions: &Range<u64>, inspector: &Inspector) -> bool {
+    let gone = inspector.marked(SUMMARY).and_then(Summary::read).map_or(0, |summary| summary.gone);
+    let is_apart = |had: Range<u64>| had.end <= positions.start || positions.end <= had.start;
+    !positions.is_empty() && positions.end - 1 <= gone && earlier_in(inspector.marked(EARLIER)).all(is_apart)
 }
