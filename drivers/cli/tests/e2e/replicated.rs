@@ -190,6 +190,24 @@ impl Site {
     }
 }
 
+/// The exit code of `net log verify`, and this field of each such event.
+fn verify(folder: &str, event: &str, field: &str) -> (Option<i32>, Value) {
+    let done = run(&["log", "verify", folder, "--json"]);
+    let found = told(&done).into_iter().filter(|line| line["event"] == event);
+    (done.status.code(), Value::from_iter(found.map(|line| line[field].clone())))
+}
+
+fn oldest_file(folder: &str) -> String {
+    let names = std::fs::read_dir(folder).expect("a folder").flatten().map(|file| file.file_name());
+    names.min().expect("it has files").to_string_lossy().into_owned()
+}
+
+/// Whether this member lacks no record.
+fn has_all(status: &Value, name: &str) -> bool {
+    let mut members = status["members"].as_array().into_iter().flatten();
+    members.any(|it| it["name"] == name && it["lag_records"] == 0)
+}
+
 #[test]
 fn a_copy_that_has_lost_its_last_commits_is_not_verified() {
     let site = Site::new();
@@ -217,11 +235,7 @@ fn a_copy_whose_snapshot_or_note_is_damaged_is_not_verified() {
     site.log(&invite, &["append", "orders"], "a\n", 0);
     one.kill();
     let folder = site.path("one/net-logs/orders");
-    let verify = || {
-        let done = run(&["log", "verify", &folder, "--json"]);
-        let damaged = told(&done).into_iter().filter(|line| line["event"] == "damaged");
-        (done.status.code(), Value::from_iter(damaged.map(|line| line["file"].clone())))
-    };
+    let verify = || verify(&folder, "damaged", "file");
     let put = |file: &str, bytes: &[u8]| std::fs::write(format!("{folder}/{file}"), bytes).expect("a file");
     let (file, whole) = (
         "snapshots/0000002a.sum.0.01-aabbcc",
@@ -253,15 +267,62 @@ fn a_copy_that_has_lost_its_oldest_file_is_not_verified() {
     }
     one.kill();
     let folder = site.path("one/net-logs/orders");
-    let verify = || {
-        let done = run(&["log", "verify", &folder, "--json"]);
-        let missing = told(&done).into_iter().filter(|line| line["event"] == "missing");
-        (done.status.code(), Value::from_iter(missing.map(|line| line["first"].clone())))
+    assert_eq!(verify(&folder, "missing", "first"), (Some(0), json!([])));
+    std::fs::remove_file(format!("{folder}/{}", oldest_file(&folder))).expect("it is there");
+    assert_eq!(verify(&folder, "missing", "first"), (Some(5), json!([1])));
+}
+
+#[test]
+fn a_copy_that_has_lost_the_files_of_a_state_is_not_verified() {
+    let site = Site::new();
+    site.keeper("one", &[]).0.kill();
+    let folder = site.path("one/net-logs/orders");
+    // What a program leaves that has opened a state. Its name begins as those of the records end.
+    let records = oldest_file(&folder);
+    let note = format!("{folder}/snapshots/{}.sum.0.needed", &records[records.len() - 8..]);
+    std::fs::create_dir_all(format!("{folder}/snapshots")).expect("a folder");
+    std::fs::write(&note, "").expect("a file");
+    let (one, invite) = site.keeper("one", &[]);
+    site.log(&invite, &["append", "orders"], "a\n", 0);
+    one.kill();
+    assert_eq!(verify(&folder, "missing", "fold"), (Some(0), json!([])));
+    std::fs::remove_file(note).expect("it is there");
+    assert_eq!(verify(&folder, "missing", "fold"), (Some(5), json!(["sum"])));
+}
+
+#[test]
+fn the_gap_of_an_archive_is_no_damage() {
+    let site = Site::new();
+    let keeps = |more: &str| {
+        let config = format!("[[log]]\nname = \"orders\"\nreplicas = 1\n{more}");
+        std::fs::write(site.path("keeps"), config).expect("a file");
     };
-    assert_eq!(verify(), (Some(0), json!([])));
-    let files = std::fs::read_dir(&folder).expect("a folder").flatten().map(|file| file.path());
-    std::fs::remove_file(files.min().expect("it has files")).expect("it is there");
-    assert_eq!(verify(), (Some(5), json!([1])));
+    keeps("keep = 65536\n");
+    let (_one, invite) = site.keeper("one", &[]);
+    keeps("");
+    let copy = || {
+        let (archive, _) = site.keeper("archive", &["--join", &invite]);
+        site.log(&invite, &["append", "orders"], "a\n", 0);
+        until("the archive has it", || {
+            let mut told = site.log(&invite, &["status", "orders"], "", 0).into_iter();
+            told.find(|status| has_all(status, "archive"))
+        });
+        archive.kill();
+    };
+    copy();
+    let (trimmed, folder) = (site.path("one/net-logs/orders"), site.path("archive/net-logs/orders"));
+    // The first file of the voter may have nothing that the archive lacks.
+    for _ in 0..2 {
+        let oldest = oldest_file(&trimmed);
+        until("the voter trims", || {
+            site.log(&invite, &["append", "orders"], &"b".repeat(70_000), 0);
+            (oldest_file(&trimmed) != oldest).then_some(())
+        });
+    }
+    copy();
+    assert_eq!(verify(&folder, "gap", "event"), (Some(0), json!(["gap"])));
+    std::fs::remove_file(format!("{folder}/{}", oldest_file(&folder))).expect("it is there");
+    assert_eq!(verify(&folder, "missing", "first"), (Some(5), json!([1])));
 }
 
 #[test]
@@ -302,10 +363,7 @@ fn a_copy_with_fewer_records_is_recovered_only_when_asked_twice_and_two_logs_are
     three.kill();
     site.log(&second, &["append", "orders"], "a\n", 0);
     // Only then is it sure that a learner has the record.
-    let has_all = |status: &Value| {
-        let mut members = status["members"].as_array().into_iter().flatten();
-        members.any(|it| it["name"] == "two" && it["lag_records"] == 0)
-    };
+    let has_all = |status: &Value| has_all(status, "two");
     until("it has it", || site.log(&second, &["status", "orders"], "", 0).into_iter().find(has_all));
     one.kill();
     let mut three = site.node("three", "keeps", &["--join", &second]);
