@@ -271,7 +271,7 @@ impl Replica {
             self.feed(node, out);
         }
         self.serve_reads(out);
-        self.let_go(out);
+        self.let_go(now, out);
     }
 
     /// Whether the node of this member has another copy now: then that one is gone, unless the node only has the wrong folder.
@@ -553,14 +553,15 @@ impl Replica {
     // --- the lead
 
     /// Tells the node that is to lead that it can.
-    fn let_go(&mut self, out: &mut Vec<Out>) {
+    fn let_go(&mut self, now: Instant, out: &mut Vec<Out>) {
         let last = self.last().position;
         let Some(moving) = self.lead.moving.as_mut().filter(|it| it.stage == Stage::CatchesUp) else {
             return;
         };
         let has_all = self.lead.progress.get(&moving.to).is_some_and(|progress| progress.matched == last);
         if has_all {
-            moving.stage = Stage::Told;
+            // It stands as soon as it hears that, so the time must not end before its answer can be here.
+            (moving.stage, moving.until) = (Stage::Told, moving.until.max(now + self.pace.patience()));
             let to = moving.to;
             self.say(to, Say::Lead, out);
         }

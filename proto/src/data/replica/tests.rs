@@ -402,6 +402,19 @@ fn a_leader_whose_disk_is_always_slow_keeps_the_lead() {
 }
 
 #[test]
+fn a_successor_that_catches_up_at_the_last_moment_has_a_round_to_answer() {
+    let [.., mut leader] = states();
+    let mut out = Vec::new();
+    leader.hand_over(NOW, NODES[1], &mut out).expect("it votes");
+    let late = NOW + Duration::from_millis(449);
+    let say = Say::Ack { durable: leader.last().position };
+    let frame = Frame { log: 7, replica: 2, term: leader.term(), say };
+    leader.handle(late, In::Frame { from: NODES[1], frame }, &mut out);
+    assert!(told(&leader, 1, out).contains("LEAD"));
+    assert_eq!(leader.poll_timeout().map(|(due, _)| due.since(late).as_millis()), Some(450));
+}
+
+#[test]
 fn who_is_handed_the_lead_has_a_round_to_win() {
     let [mut follower, ..] = states();
     hear(&mut follower, 1, 0, Say::Lead);
