@@ -98,7 +98,7 @@ fn who_follows_a_folder_gets_the_records_that_replace_others() {
 /// As `net log verify` finds it.
 fn missing(all: &Machines, host: u32) -> Missing {
     let mut inspector = Inspector::new(None, false);
-    follow(&mut inspector, &all.world.disk(host, LOG), &mut Vec::new());
+    while !look_at(&mut inspector, &all.world.disk(host, LOG)).is_end {}
     Missing::of(&inspector, &all.world.disk(host, SNAPSHOTS).names())
 }
 
@@ -172,6 +172,57 @@ fn the_gap_of_an_archive_is_no_damage_and_the_loss_of_its_files_before_that_is()
         files.hold().run(StoreOp::Remove { file: oldest }).expect("it is there");
         assert_eq!(Missing::of(&look().0, &[]).records.map(|it| it.start), Some(first));
     }
+}
+
+fn close(all: &mut Machines, host: u32) {
+    let log = all.log(host);
+    all.on(host, async move { log.close().await });
+}
+
+/// Machine 2 returns to keep everything, after the others have trimmed what it has missed.
+fn miss_records(all: &mut Machines) {
+    write(all, 0, 100);
+    all.open([2], |log| log);
+    write(all, 2, 1);
+    close(all, 2);
+}
+
+/// That of machine 2. It has a `keep` at first only so that its files are small.
+fn archive_with_gap() -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)).keep(8 * KEEP));
+    write(&mut all, 0, 200);
+    close(&mut all, 2);
+    miss_records(&mut all);
+    assert_eq!(missing(&all, 2), Missing::default());
+    all
+}
+
+#[test]
+fn a_former_archive_does_not_miss_what_it_has_removed_from_before_its_gap() {
+    let mut all = archive_with_gap();
+    let oldest = |all: &Machines| all.world.disk(2, LOG).names().into_iter().min();
+    let before = oldest(&all);
+    for (keep, records) in [(4 * KEEP, 0), (3 * KEEP, 3), (u64::MAX, 3)] {
+        all.open([2], move |log| log.keep(keep));
+        write(&mut all, 2, records);
+        close(&mut all, 2);
+        assert_ne!(oldest(&all), before);
+        assert_eq!(missing(&all, 2), Missing::default(), "with {keep}");
+    }
+}
+
+#[test]
+fn an_archive_still_misses_its_oldest_file_after_another_gap() {
+    let mut all = archive_with_gap();
+    let files = all.world.disk(2, LOG);
+    let file = files.names().into_iter().min().expect("it has files");
+    files.hold().run(StoreOp::Remove { file }).expect("it is there");
+    let lost = missing(&all, 2);
+    assert!(lost.records.is_some());
+    miss_records(&mut all);
+    assert_eq!(missing(&all, 2), lost);
 }
 
 /// Stands for readers on other threads: it has asked again by the time that the log's task looks.

@@ -89,6 +89,11 @@ pub(super) fn earlier_in(mark: Option<&[u8]>) -> impl Iterator<Item = Range<u64>
     all.map(|[first, end]| first..end)
 }
 
+/// The mark that has these.
+fn earlier_mark(all: impl Iterator<Item = Range<u64>>) -> Vec<u8> {
+    all.flat_map(|it| [it.start, it.end]).flat_map(u64::to_le_bytes).collect()
+}
+
 /// The marks of a copy do not fit together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unsound;
@@ -474,9 +479,10 @@ impl Disk {
     fn mark_earlier(&mut self) -> Result<(), Unsound> {
         let Summary { gone, visible, applied, .. } = self.summary;
         let shown = (gone < visible).then_some(self.files.oldest().max(gone + 1)..applied + 1);
-        let all: Vec<_> = self.earlier().chain(shown).filter(|_| self.keeps_all).collect();
-        let newest = all.iter().skip(all.len().saturating_sub(MAX_EARLIER));
-        let value: Vec<u8> = newest.flat_map(|it| [it.start, it.end]).flat_map(u64::to_le_bytes).collect();
+        // Also those whose files are lost: nothing else shows that.
+        let marked = earlier_in(self.files.marked(EARLIER));
+        let all: Vec<_> = marked.chain(shown).filter(|_| self.keeps_all).collect();
+        let value = earlier_mark(all.iter().skip(all.len().saturating_sub(MAX_EARLIER)).cloned());
         let is_same = self.files.marked(EARLIER).unwrap_or_default() == value;
         (is_same || self.files.mark(EARLIER, &value)).then_some(()).ok_or(Unsound)
     }
@@ -485,6 +491,12 @@ impl Disk {
     pub fn earlier(&self) -> impl Iterator<Item = Range<u64>> {
         let all = earlier_in(self.files.marked(EARLIER));
         all.map(|it| it.start.max(self.files.oldest())..it.end).filter(|it| !it.is_empty())
+    }
+
+    /// Whether it has removed some of those, and the mark still has them.
+    fn has_trimmed_earlier(&self) -> bool {
+        let first = earlier_in(self.files.marked(EARLIER)).next();
+        !self.keeps_all && first.is_some_and(|positions| positions.start < self.files.oldest())
     }
 
     /// The positions in a row that a reader at this one is among, or comes to next.
@@ -516,6 +528,9 @@ impl Disk {
         if self.hole > 0 && self.marked_position(HOLE) != Some(self.hole) {
             _ = self.files.mark(HOLE, &self.hole.to_le_bytes());
         }
+        if self.has_trimmed_earlier() {
+            _ = self.files.mark(EARLIER, &earlier_mark(self.earlier()));
+        }
         if self.lineage_due > 0 {
             let is_next = !self.files.has_changed(LINEAGE);
             let fits = self.files.mark(LINEAGE, &Message::Lineage(self.lineage.clone()).to_vec());
@@ -538,11 +553,12 @@ impl Disk {
         if self.marked < self.summary.applied && self.files.is_free() { self.seal() } else { Ok(()) }
     }
 
-    /// Also if it was sealed before its last records were committed.
+    /// Also if it was sealed before its last records were committed, or before it removed earlier ones.
     pub fn is_open_ended(&self) -> bool {
-        let has_news = self.files.is_free() && self.marked < self.summary.applied && !planted!(SealedOnce);
+        let has_news =
+            self.marked < self.summary.applied && !planted!(SealedOnce) || self.has_trimmed_earlier();
         self.queue.is_empty()
-            && (self.files.is_open_ended() || has_news)
+            && (self.files.is_open_ended() || self.files.is_free() && has_news)
             && self.files.marked(SUMMARY).is_some()
     }
 
