@@ -7,7 +7,6 @@ use net_sdk::rt;
 use super::LEAPT;
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{Kind, LENIENT, OLD, Tally};
-use crate::grammar::replicas::outages;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 use crate::sometimes;
@@ -216,13 +215,11 @@ pub(super) fn empty_replacement(crew: &mut Crew) -> Outcome {
     crew.cuts(1, false);
     crew.world.run_for(2 * WATCH)?;
     let folder = crew.folder(1, RECORDS);
-    let mut images = folder.images();
+    let before = crew.files(1, RECORDS, "0");
     folder.go_on();
-    let is_replaced: &mut dyn FnMut(&World) -> bool = &mut |_| {
-        images = folder.images();
-        !images.is_empty()
-    };
+    let is_replaced: &mut dyn FnMut(&World) -> bool =
+        &mut |_| folder.names().iter().any(|name| name.starts_with('0') && !before.contains(name));
     crew.world.eventually(PATIENCE, "healed: records are replaced", is_replaced)?;
-    let verdict = images.iter().try_for_each(|image| outages::remembers(crew.id(1), image));
-    crew.equal("outage: an empty file hides nothing", verdict, Ok(()))
+    // The rule *outage* has looked at it by then.
+    crew.world.run_for(WATCH)
 }

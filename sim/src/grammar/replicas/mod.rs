@@ -140,7 +140,8 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     world.check(Acks::new(truth.clone(), disks::folders(world, work.nodes)));
     // Members that trim begin many files, and few of those hide anything.
     if !work.trims {
-        outages::guard(world, truth.clone(), disks::folders(world, work.nodes));
+        let truth = truth.clone();
+        outages::guard(world, move |node, _| truth.of(node, |it| !it.is_damaged && !it.may_fail));
     }
     if work.has_absence() {
         absence::stand(world, work, truth)?;

@@ -7,8 +7,9 @@ use net_proto::replica::{Opening, Replicated, Voters};
 use net_proto::time::Instant;
 
 use super::marks::IMAGINED;
-use super::truth::Truth;
+use super::promises::is_copy;
 use crate::disk::{Disk, Image};
+use crate::fleet::identity;
 use crate::grammar::work::{Verdict, ms};
 use crate::sometimes;
 use crate::world::World;
@@ -32,7 +33,7 @@ fn open<'a>(
 }
 
 /// Whether a copy knows as much with a new file of records, which is still empty, as it did without.
-pub(in crate::grammar) fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
+fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
     let Some(Ok((term, committed))) = new.starts_with('0').then(|| open(me, files.iter())) else {
         return Ok(());
     };
@@ -47,17 +48,18 @@ pub(in crate::grammar) fn remembers(me: EntityId, Image { files, new }: &Image) 
     ))
 }
 
-/// From now on fails the run if a copy does not. Only on a sound disk: another one may have a commit whose sync has
+/// From now on fails the run if a copy of any log does not. Only on a sound disk: another one may have a commit whose sync has
 /// failed, and a new file is to hide that.
-pub(super) fn guard(world: &mut World, truth: Truth, folders: Vec<[Disk; 2]>) {
-    for (node, disks) in (0..).zip(&folders) {
-        let images = disks
-            .iter()
-            .flat_map(Disk::images)
-            .filter(|_| truth.of(node, |it| !it.is_damaged && !it.may_fail));
-        if let Some(what) = images.map(|image| remembers(truth.id(node), &image)).find_map(Result::err) {
-            world.fail(Some(node), what);
+pub(in crate::grammar) fn guard(world: &mut World, is_sound: impl Fn(u32, &Disk) -> bool + 'static) {
+    let (disks, seed) = (world.disks(), world.seed());
+    for node in 0..world.len() as u32 {
+        for disk in disks.of(node, is_copy) {
+            let images = disk.images().into_iter().filter(|_| is_sound(node, &disk));
+            let mut verdicts = images.map(|image| remembers(identity(seed, node).id(), &image));
+            if let Some(what) = verdicts.find_map(Result::err) {
+                world.fail(Some(node), what);
+            }
         }
     }
-    world.at(world.now() + ms(100), move |world| guard(world, truth, folders));
+    world.at(world.now() + ms(100), move |world| guard(world, is_sound));
 }

@@ -47,7 +47,7 @@ struct Promises {
     looks: BTreeMap<u32, Duration>,
 }
 
-fn is_copy(folder: &Path) -> bool {
+pub(super) fn is_copy(folder: &Path) -> bool {
     folder.parent().is_some_and(|it| it.ends_with("net-logs"))
 }
 
