@@ -333,3 +333,19 @@ pub(super) fn uncommitted(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     crew.agree(&[1], &[])
 }
+
+/// The only voter with the record is heard, and says that it cannot read now. A reader waits for it as for one that is away, and is told of no loss.
+pub(super) fn withheld(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1, 2, 3, SPARE], &|log| log.replicas(4))?;
+    let position = ruin(crew, |crew| crew.latest(SPARE).and_then(|_| crew.closes(SPARE)))?;
+    crew.open(&[SPARE])?;
+    let leader = crew.case([1, SPARE]);
+    crew.elects(leader)?;
+    crew.folder(SPARE, RECORDS).fail_reads(crew.files(SPARE, RECORDS, "0").into_iter().collect());
+    let log = crew.log(1);
+    let calls = [crew.begins(1, async move { log.tail(Start::At(position)).next().await })];
+    crew.wait("lost: not while a voter cannot read the record", 3 * WATCH, &calls)?;
+    crew.folder(SPARE, RECORDS).fail_reads([].into());
+    let entry = crew.succeeds("kept: a reader is answered", &calls[0])?;
+    crew.holds("kept: it gets the record", matches!(entry, Entry::Record(it) if it.position == position))
+}

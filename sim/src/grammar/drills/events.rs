@@ -287,3 +287,45 @@ pub(super) fn behind_lost_files(crew: &mut Crew) -> Outcome {
     publish(crew, 1, &channel, 0..3)?;
     come(crew, 0..3)
 }
+
+/// Member 1 opens this name anew, and publishes. Whether it may.
+fn may_publish(crew: &mut Crew, name: &'static str) -> Outcome<bool> {
+    let call = crew.mesh(1)?.channel(name).on(&crew.log(1)).open();
+    let channel = crew.does(1, "events: a channel opens", call)?;
+    let may = crew.does(1, "events: one is stored or refused", async move {
+        let stored = async {
+            channel.publish_bytes(name, [0])?;
+            channel.stored().await
+        };
+        match stored.await {
+            Err(ChannelError::NoGrant { .. }) => Ok(false),
+            other => other.map(|()| true),
+        }
+    })?;
+    crew.world.run_for(WATCH / 4).map(|()| may)
+}
+
+/// What a voter has said last of a name stands while it is away, whatever it has said of another name.
+pub(super) fn barred(crew: &mut Crew) -> Outcome {
+    const NAMES: [&str; 2] = [CHANNEL, "orders"];
+    crew.found(ALL)?;
+    let leader = crew.case([1, 2]);
+    crew.elects(leader)?;
+    let (mesh, id) = (crew.mesh(3)?, crew.id(3));
+    for rights in [[false, true], [true, false]] {
+        for (name, may) in NAMES.into_iter().zip(rights) {
+            let guard = if may { Guard::default() } else { Guard::new([Right::Write]).by(id) };
+            let mesh = mesh.clone();
+            crew.does(3, "error: a guard is set", async move { mesh.guard(name, guard).await })?;
+        }
+        for is_away in [false, true] {
+            crew.cuts(3, is_away);
+            crew.world.run_for(2 * WATCH)?;
+            let found = [may_publish(crew, NAMES[0])?, may_publish(crew, NAMES[1])?];
+            crew.equal(&format!("named: on which of {NAMES:?} a member may publish"), found, rights)?;
+        }
+        crew.cuts(3, false);
+        crew.latest(3)?;
+    }
+    Ok(())
+}

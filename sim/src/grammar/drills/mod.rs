@@ -198,6 +198,8 @@ const ALL: &[(&str, Drill)] = &[
     ("the state of a learner is compared", updates::learner_compared),
     ("a member has only heard of a state when it could trim", states::only_heard_of),
     ("a file that replaces records is still empty", returns::empty_replacement),
+    ("a voter refuses one name of two, and goes away", events::barred),
+    ("only a voter whose reads fail still has a record", damage::withheld),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
