@@ -84,7 +84,7 @@ pub(super) fn reopened(crew: &mut Crew) -> Outcome {
     crew.equal("room: a leader has held the records of one opening", position, before + 2)
 }
 
-/// A member that has removed the records since says `Unsure`. One that has them finds the last one of the call.
+/// A member that has removed the records since says `Unsure`, however often it is asked. One that has them finds the last one of the call.
 pub(super) fn old_name(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.keep = ALL;
@@ -100,7 +100,10 @@ pub(super) fn old_name(crew: &mut Crew) -> Outcome {
     let last = crew.latest(SPARE)?;
     [1, 2, 3, SPARE].into_iter().try_for_each(|node| crew.stops(node))?;
     crew.open(&[1, 2, 3, SPARE])?;
-    crew.fails(2, "once: a member cannot tell", append(crew, 2), |it| *it == LogError::Unsure)?;
+    // A repetition goes on where the last search has ended.
+    for _ in 0..3 {
+        crew.fails(2, "once: a member cannot tell", append(crew, 2), |it| *it == LogError::Unsure)?;
+    }
     let again = (crew.does(SPARE, "once: an archive can tell", append(crew, SPARE))?, crew.latest(SPARE)?);
     crew.equal("once: it is where it was, and nothing is new", again, (first, last))
 }

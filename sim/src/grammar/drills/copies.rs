@@ -156,7 +156,8 @@ pub(super) fn lost_vote(crew: &mut Crew) -> Outcome {
     crew.has_all(2)
 }
 
-/// A recovery would give those up, and is refused until one of the snapshots is moved away.
+/// A recovery would give those up, and is refused until one of the snapshots is moved away. Meanwhile no reader opens the
+/// folder: it may be a backup.
 pub(super) fn torn_between(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.compute(&[2], APART)?;
@@ -170,6 +171,10 @@ pub(super) fn torn_between(crew: &mut Crew) -> Outcome {
     [2, 3].into_iter().for_each(|node| crew.kills(node));
     let call = crew.builder(1)?.recover();
     crew.fails(1, "refused: a state needs the records", call, |it| matches!(it, LogError::Open { .. }))?;
+    let call = crew.builder(1)?.nearby();
+    crew.fails(1, "refused: a reader after a recovery that has failed", call, |it| {
+        matches!(it, LogError::Open { .. })
+    })?;
     for file in crew.files(1, SNAPSHOTS, "").iter().filter(|it| it.contains("tally")) {
         crew.removes(1, SNAPSHOTS, file);
     }
@@ -420,4 +425,27 @@ pub(super) fn emptied(crew: &mut Crew) -> Outcome {
     crew.equal("state: nobody has made a snapshot of the new log", given.map(|it| it.0.applied), None)?;
     crew.compute(&[1, 3], OLD)?;
     crew.agree(&[1, 3], &[Kind::Bold])
+}
+
+/// A voter comes back empty, and is cut off from the leader, which goes on listing it. A follower knows better, so its `members` waits: the
+/// operator may replace the next disk after that call.
+pub(super) fn lost_unheard(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    let keep = crew.case([ALL, KEEP]);
+    crew.found(keep)?;
+    crew.names(&VOTERS)?;
+    crew.elects(1)?;
+    crew.kills(3);
+    crew.wipes(3);
+    crew.world.partition(&[1], &[3], true);
+    let opening = crew.begin_to_open(&[3], &|log| log)?;
+    crew.shows(2, "shown: a voter has lost its copy", PATIENCE, &|it| {
+        it.members.iter().any(|member| member.has_lost_vote)
+    })?;
+    let (log, voters) = (crew.log(2), VOTERS.map(|node| crew.id(node)));
+    let calls = [crew.begins(2, async move { log.members(voters).await })];
+    crew.wait("asked: `members` waits for a voter that has lost its copy", WATCH, &calls)?;
+    crew.world.partition(&[1], &[3], false);
+    crew.have_opened(&[3], &opening)?;
+    crew.succeeds("asked: it votes again", &calls[0])
 }

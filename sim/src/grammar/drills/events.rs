@@ -305,7 +305,7 @@ fn may_publish(crew: &mut Crew, name: &'static str) -> Outcome<bool> {
     crew.world.run_for(WATCH / 4).map(|()| may)
 }
 
-/// What a voter has said last of a name stands while it is away, whatever it has said of another name.
+/// What a voter has said last of a name stands while it is away, whatever it has said of another name. It ends with its vote.
 pub(super) fn barred(crew: &mut Crew) -> Outcome {
     const NAMES: [&str; 2] = [CHANNEL, "orders"];
     crew.found(ALL)?;
@@ -327,5 +327,7 @@ pub(super) fn barred(crew: &mut Crew) -> Outcome {
         crew.cuts(3, false);
         crew.latest(3)?;
     }
-    Ok(())
+    crew.names(&[1, 2])?;
+    let may = may_publish(crew, NAMES[1])?;
+    crew.holds("named: the refusal of a former voter counts no more", may)
 }

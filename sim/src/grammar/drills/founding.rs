@@ -176,3 +176,21 @@ pub(super) fn regions(crew: &mut Crew) -> Outcome {
     (4..=6).for_each(|node| crew.kills(node));
     crew.appends(1, Kind::Plain, 0).map(drop)
 }
+
+/// Of three voters one has no zone, and a node comes from a further region. That takes its place, unless it is preferred.
+pub(super) fn liked(crew: &mut Crew) -> Outcome {
+    crew.zones = [(2, "@eu"), (3, "@us"), (SPARE, "@asia")].into();
+    crew.found(ALL)?;
+    let is_preferred = crew.case([true, false]);
+    if is_preferred {
+        let (log, id) = (crew.log(2), crew.id(1));
+        crew.does(2, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+    }
+    crew.open(&[SPARE])?;
+    crew.world.run_for(2 * WATCH)?;
+    let voters = if is_preferred { VOTERS } else { [2, 3, SPARE] };
+    let ids = voters.map(|node| crew.id(node));
+    crew.shows(2, &format!("spread: {voters:?} vote"), WATCH, &|it| {
+        it.voters().count() == 3 && it.voters().all(|voter| ids.contains(&voter))
+    })
+}

@@ -200,6 +200,11 @@ const ALL: &[(&str, Drill)] = &[
     ("a file that replaces records is still empty", returns::empty_replacement),
     ("a voter refuses one name of two, and goes away", events::barred),
     ("only a voter whose reads fail still has a record", damage::withheld),
+    ("the voter in the worst place is preferred", founding::liked),
+    ("half of an even number of voters cannot write", stalls::of_half),
+    ("only one of the new nodes knows that the log exists", remains::one_knows),
+    ("a record with a name is replaced, and was repeated elsewhere", returns::named_aside),
+    ("only a follower hears a voter that has lost its copy", copies::lost_unheard),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -190,3 +190,24 @@ pub(super) fn later_name(crew: &mut Crew) -> Outcome {
     let now = crew.latest(3)?;
     crew.equal("once: nothing is new", now, last)
 }
+
+/// The only copy is shut down. One new node opens the log with `existing`, and another one would found it: with both as named voters, or
+/// by a number. The first helps it to nothing, and both join the old log when that is back.
+pub(super) fn one_knows(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.closes(1)?;
+    let mesh = crew.mesh(1)?;
+    crew.on(1, "error: a node shuts down", async move { _ = mesh.shutdown().await })?;
+    crew.kills(1);
+    crew.world.run_for(WATCH)?;
+    let (are_named, ids) = (crew.case([true, false]), [crew.id(2), crew.id(3)]);
+    let mut calls = crew.begin_to_open(&[2], &|log| log.existing())?;
+    crew.world.run_for(WATCH)?;
+    calls.extend(crew.begin_to_open(&[3], &|log| if are_named { log.voters(ids) } else { log.replicas(2) })?);
+    crew.wait("one: a node that knows of a log helps to found no other", PATIENCE, &calls)?;
+    crew.open_as(&[1], &|log| log.existing())?;
+    crew.have_opened(&[2, 3], &calls)?;
+    crew.latest(3)?;
+    crew.has_all(3)
+}

@@ -223,3 +223,34 @@ pub(super) fn empty_replacement(crew: &mut Crew) -> Outcome {
     // The rule *outage* has looked at it by then.
     crew.world.run_for(WATCH)
 }
+
+/// A leader that is cut off writes an append with a name, and dies. When it is back, that is replaced. It stays aside only if no other
+/// member has appended it under that name meanwhile: else its program would append it once more.
+pub(super) fn named_aside(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let (log, record) = (crew.log(1), Kind::Marked.record(0));
+    let name = crew.on(1, "error: a machine runs", async move { log.append_name() })?;
+    let append = |crew: &Crew, node| {
+        let log = crew.log(node);
+        async move { log.append_once(name, &[Kind::Marked.record(0)]).await }
+    };
+    crew.cuts(1, true);
+    let calls = [crew.has_begun(1, append(crew, 1))?];
+    crew.wait("durable: no receipt without a majority", WATCH, &calls)?;
+    crew.holds("aside: the old leader has written the record", crew.place(1, &record).is_some())?;
+    crew.kills(1);
+    let is_repeated = crew.case([true, false]);
+    if is_repeated {
+        crew.does(2, "available: an append with a name", append(crew, 2))?;
+    }
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.cuts(1, false);
+    crew.open(&[1])?;
+    crew.latest(1)?;
+    crew.world.run_for(WATCH)?;
+    let aside = Vec::from_iter(crew.log(1).aside().iter().map(|it| it.value.to_vec()));
+    let due = Vec::from_iter((!is_repeated).then_some(record));
+    crew.equal("aside: a record with a name is, unless it is in the log", aside, due)
+}

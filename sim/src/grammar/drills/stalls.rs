@@ -140,3 +140,23 @@ pub(super) fn silence(crew: &mut Crew) -> Outcome {
         it.leader_changes == before.leader_changes + 1
     })
 }
+
+/// The disks of one of two voters hang, or of two of four. The others are no majority, and show that until one more can write.
+pub(super) fn of_half(crew: &mut Crew) -> Outcome {
+    let all = Vec::from_iter(1..=crew.case([2, 4]));
+    let (well, hanging) = all.split_at(all.len() / 2);
+    crew.open_as(&all, &|log| log.replicas(all.len()))?;
+    crew.elects(1)?;
+    crew.world.run_for(WATCH)?;
+    hanging.iter().for_each(|node| crew.folder(*node, RECORDS).stall());
+    let receipt = crew.begins_to_append(1, Kind::Plain.record(0));
+    for node in well {
+        crew.shows(*node, "shown: half of the voters block the log", WATCH, &|it| {
+            it.stall() == Some(Stall::Blocked)
+        })?;
+    }
+    crew.folder(hanging[0], RECORDS).go_on();
+    crew.succeeds("available: a record is confirmed", &receipt)?;
+    well.iter()
+        .try_for_each(|node| crew.shows(*node, "shown: a stall is over", WATCH, &|it| it.stall().is_none()))
+}
