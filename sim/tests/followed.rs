@@ -223,6 +223,11 @@ fn an_archive_still_misses_its_oldest_file_after_another_gap() {
     assert!(lost.records.is_some());
     miss_records(&mut all);
     assert_eq!(missing(&all, 2), lost);
+
+    all.open([2], |log| log.keep(1 << 40));
+    write(&mut all, 2, 1);
+    close(&mut all, 2);
+    assert_eq!(missing(&all, 2), lost, "it may trim, and has not");
 }
 
 /// Stands for readers on other threads: it has asked again by the time that the log's task looks.

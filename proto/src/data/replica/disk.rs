@@ -167,6 +167,8 @@ pub(super) struct Disk {
     hidden: Vec<Range<u64>>,
     /// Where the newest hole ends that it has applied, or sent as the leader; 0 if there was none.
     pub hole: u64,
+    /// Where its files began when it was opened.
+    found_from: u64,
 }
 
 impl Disk {
@@ -195,6 +197,7 @@ impl Disk {
             last_gone: 0,
             hidden: Vec::new(),
             hole: 0,
+            found_from: 0,
         }
     }
 
@@ -237,6 +240,7 @@ impl Disk {
             return Err(Unsound);
         }
         self.files.go_on_at(end + 1);
+        self.found_from = self.files.oldest();
         if !self.keeps_all {
             self.files.may_take(0);
         }
@@ -493,10 +497,11 @@ impl Disk {
         all.map(|it| it.start.max(self.files.oldest())..it.end).filter(|it| !it.is_empty())
     }
 
-    /// Whether it has removed some of those, and the mark still has them.
+    /// Whether it has removed some of those, and the mark still has them. What was not there when it was opened may be lost.
     fn has_trimmed_earlier(&self) -> bool {
         let first = earlier_in(self.files.marked(EARLIER)).next();
-        !self.keeps_all && first.is_some_and(|positions| positions.start < self.files.oldest())
+        !self.keeps_all
+            && first.is_some_and(|positions| positions.start.max(self.found_from) < self.files.oldest())
     }
 
     /// The positions in a row that a reader at this one is among, or comes to next.
