@@ -3,8 +3,8 @@
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::mem;
 use core::ops::Range;
+use core::{iter, mem};
 
 use super::lineage::Lineage;
 use super::message::{MAX_EARLIER, MAX_RUNS, Message};
@@ -221,7 +221,7 @@ impl Disk {
         // That mark was in the same commits. Nothing shows any more where the older files are to be read, and they must not go for that.
         let (first, end) = (self.files.oldest(), self.summary.gone + 1);
         let is_lost = self.keeps_all && first < end && self.files.marked(EARLIER).is_none();
-        (!is_lost || self.files.mark(EARLIER, [first, end].map(u64::to_le_bytes).as_flattened()))
+        (!is_lost || self.files.mark(EARLIER, &earlier_mark(iter::once(first..end))))
             .then_some(())
             .ok_or(Unsound)
     }

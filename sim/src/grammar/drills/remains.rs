@@ -3,7 +3,9 @@
 use net_sdk::LogError;
 use net_sdk::fold::Fold;
 
-use super::crew::{ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
+use super::crew::{
+    ALL, Crew, DESK, KEEP, MINUTE, Opening, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH,
+};
 use super::tally::{APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -111,24 +113,34 @@ pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], &[])
 }
 
-/// They were told that it exists, and so wait for it.
-pub(super) fn out_of_sight(crew: &mut Crew) -> Outcome {
+/// Machine 1 founds the log, appends a record, and shuts down.
+fn only_copy_leaves(crew: &mut Crew) -> Outcome {
     crew.open_as(&[1], &|log| log.replicas(1))?;
     crew.appends(1, Kind::Plain, 0)?;
     crew.closes(1)?;
     let mesh = crew.mesh(1)?;
     crew.on(1, "error: a node shuts down", async move { _ = mesh.shutdown().await })?;
     crew.kills(1);
-    crew.world.run_for(WATCH)?;
+    crew.world.run_for(WATCH)
+}
+
+/// It is back, and these openings of 2 and 3 get its record.
+fn only_copy_returns(crew: &mut Crew, calls: &[Opening]) -> Outcome {
+    crew.open_as(&[1], &|log| log.existing())?;
+    crew.have_opened(&[2, 3], calls)?;
+    crew.latest(3)?;
+    crew.has_all(3)
+}
+
+/// They were told that it exists, and so wait for it.
+pub(super) fn out_of_sight(crew: &mut Crew) -> Outcome {
+    only_copy_leaves(crew)?;
     let (are_named, ids) = (crew.case([false, true]), [crew.id(2), crew.id(3)]);
     let calls = crew.begin_to_open(&[2, 3], &|log| {
         if are_named { log.existing().voters(ids) } else { log.existing().replicas(2) }
     })?;
     crew.wait("one: no empty log takes the place of one that exists", MINUTE + PATIENCE, &calls)?;
-    crew.open_as(&[1], &|log| log.existing())?;
-    crew.have_opened(&[2, 3], &calls)?;
-    crew.latest(3)?;
-    crew.has_all(3)
+    only_copy_returns(crew, &calls)
 }
 
 /// Health checks go on asking, and get no answer. The program drops its log, and can recover it.
@@ -194,20 +206,11 @@ pub(super) fn later_name(crew: &mut Crew) -> Outcome {
 /// The only copy is shut down. One new node opens the log with `existing`, and another one would found it: with both as named voters, or
 /// by a number. The first helps it to nothing, and both join the old log when that is back.
 pub(super) fn one_knows(crew: &mut Crew) -> Outcome {
-    crew.open_as(&[1], &|log| log.replicas(1))?;
-    crew.appends(1, Kind::Plain, 0)?;
-    crew.closes(1)?;
-    let mesh = crew.mesh(1)?;
-    crew.on(1, "error: a node shuts down", async move { _ = mesh.shutdown().await })?;
-    crew.kills(1);
-    crew.world.run_for(WATCH)?;
+    only_copy_leaves(crew)?;
     let (are_named, ids) = (crew.case([true, false]), [crew.id(2), crew.id(3)]);
     let mut calls = crew.begin_to_open(&[2], &|log| log.existing())?;
     crew.world.run_for(WATCH)?;
     calls.extend(crew.begin_to_open(&[3], &|log| if are_named { log.voters(ids) } else { log.replicas(2) })?);
     crew.wait("one: a node that knows of a log helps to found no other", PATIENCE, &calls)?;
-    crew.open_as(&[1], &|log| log.existing())?;
-    crew.have_opened(&[2, 3], &calls)?;
-    crew.latest(3)?;
-    crew.has_all(3)
+    only_copy_returns(crew, &calls)
 }
