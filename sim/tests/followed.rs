@@ -1,6 +1,7 @@
 //! Readers that come all the time, follow a folder, or leave.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -95,10 +96,25 @@ fn who_follows_a_folder_gets_the_records_that_replace_others() {
     assert_eq!(look(&all), ["one a b c d", "a b c d"]);
 }
 
+/// An inspector that has read all of a folder, and the positions that it has not found there.
+fn inspect(files: &Disk) -> (Inspector, Vec<Range<u64>>) {
+    let (mut inspector, mut lost) = (Inspector::new(None, false), Vec::new());
+    loop {
+        let found = look_at(&mut inspector, files);
+        for part in found.parts {
+            let Part::Lost { positions, .. } = part else { continue };
+            lost.push(positions);
+        }
+        if found.is_end {
+            return (inspector, lost);
+        }
+    }
+}
+
 /// As `net log verify` finds it.
 fn missing(all: &Machines, host: u32) -> Missing {
-    let mut inspector = Inspector::new(None, false);
-    while !look_at(&mut inspector, &all.world.disk(host, LOG)).is_end {}
+    let (inspector, lost) = inspect(&all.world.disk(host, LOG));
+    assert!(lost.iter().all(|positions| is_gap(positions, &inspector)), "nothing else is lost: {lost:?}");
     Missing::of(&inspector, &all.world.disk(host, SNAPSHOTS).names())
 }
 
@@ -150,27 +166,14 @@ fn the_gap_of_an_archive_is_no_damage_and_the_loss_of_its_files_before_that_is()
         all.crash(2);
 
         let files = all.world.disk(2, LOG);
-        let look = || {
-            let (mut inspector, mut lost) = (Inspector::new(None, false), Vec::new());
-            loop {
-                let found = look_at(&mut inspector, &files);
-                for part in found.parts {
-                    let Part::Lost { positions, .. } = part else { continue };
-                    lost.push(positions);
-                }
-                if found.is_end {
-                    return (inspector, lost);
-                }
-            }
-        };
-        let (inspector, lost) = look();
+        let (inspector, lost) = inspect(&files);
         let [gap] = &lost[..] else { panic!("{lost:?}") };
         let are_gaps = [gap.clone(), had..gap.end, last..last + 1].map(|it| is_gap(&it, &inspector));
         assert_eq!((are_gaps, Missing::of(&inspector, &[])), ([true, false, false], Missing::default()));
 
         let (oldest, first) = inspector.files().next().expect("it has files");
         files.hold().run(StoreOp::Remove { file: oldest }).expect("it is there");
-        assert_eq!(Missing::of(&look().0, &[]).records.map(|it| it.start), Some(first));
+        assert_eq!(Missing::of(&inspect(&files).0, &[]).records.map(|it| it.start), Some(first));
     }
 }
 
