@@ -127,3 +127,65 @@ pub(super) fn typed(crew: &mut Crew) -> Outcome {
         matches!(entry, Entry::Record(it) if (it.position, it.value) == (position, 7)),
     )
 }
+
+/// They have a MiB more, and have it again when that is confirmed.
+pub(super) fn crowded(crew: &mut Crew) -> Outcome {
+    const SIZE: usize = 256 << 10;
+    crew.open_as(&[1, 2], &|log| log.replicas(2))?;
+    let leader = crew.case([1, 2]);
+    crew.elects(leader)?;
+    for _ in 0..2 {
+        let (before, remote, log) = (crew.appends(1, Kind::Plain, 0)?, crew.remote(1)?, crew.log(1));
+        crew.folder(2, RECORDS).stall();
+        let own = crew.on(1, "refused: at once", async move {
+            let mut taken = 0;
+            for _ in 0..20 {
+                taken += u64::from(log.append(Kind::Plain.record(SIZE)).is_ok());
+                rt::sleep(ms(10)).await;
+            }
+            taken
+        })?;
+        for _ in 0..6 {
+            let call = remote.append_all(&[Kind::Plain.record(SIZE)]).within(WATCH / 4);
+            crew.fails(DESK, "durable: a caller waits for a majority", async { call.await }, |_| true)?;
+        }
+        crew.folder(2, RECORDS).go_on();
+        let last = crew.latest(1)?;
+        let mut found = 0;
+        for position in before + 1..=last {
+            found += u64::from(crew.finds(1, position)?);
+        }
+        crew.equal("room: callers have a MiB more", found, own + (1 << 20) / SIZE as u64)?;
+    }
+    Ok(())
+}
+
+/// It speaks for all records that wait when it is taken, and for no earlier one.
+pub(super) fn flushed(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.latest(3)?;
+    let flush = |crew: &mut Crew| {
+        let log = crew.log(3);
+        crew.has_begun(3, async move { log.append_all::<&[u8]>(&[])?.await })
+    };
+    crew.cuts(3, true);
+    let receipt = crew.begins_to_append(3, Kind::Plain.record(0));
+    crew.world.run_for(WATCH / 16)?;
+    let all = [flush(crew)?];
+    crew.wait("durable: a receipt waits for the records before it", WATCH / 4, &all)?;
+    // Else its lane would still bring that.
+    crew.kills(1);
+    crew.cuts(3, true);
+    crew.open(&[1])?;
+    let is_in_doubt = crew.case([true, false]);
+    if is_in_doubt {
+        (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+    }
+    crew.cuts(3, false);
+    let outcomes = [crew.ends("told: of a record", &receipt)?, crew.ends("told: of all records", &all[0])?];
+    let due = is_in_doubt.then_some(LogError::Unsure);
+    crew.equal("told: the same of both", outcomes.map(Result::err), [due.clone(), due])?;
+    let later = flush(crew)?;
+    crew.succeeds("told: nothing of records that have their outcome", &later).map(drop)
+}

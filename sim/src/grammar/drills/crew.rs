@@ -13,6 +13,7 @@ use net_sdk::log::{Entry, LogError, Start, Status};
 use net_sdk::{EntityId, Identity, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
 
 use super::tally::{self, Account, Kind, State};
+use super::verify::verify;
 use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::fleet::identity;
@@ -45,6 +46,8 @@ pub(super) const LARGE: usize = 16 << 10;
 pub(super) const PATIENCE: Duration = ms(45_000);
 /// Where the guide names such a wait.
 pub(super) const MINUTE: Duration = ms(60_000);
+/// A leader waits so long at most before it hands over.
+pub(super) const HAND_OVER: Duration = ms(192_000);
 /// News has reached all by then, and they have a leader if they are enough.
 pub(super) const WATCH: Duration = ms(4_000);
 /// Keeps these draws apart from those of others.
@@ -353,7 +356,12 @@ impl Crew {
         self.rests(node)?;
         self.notes(format!("{node} closes the log"));
         let Some(log) = self.programs.get_mut(&node).and_then(|it| it.log.take()) else { return Ok(()) };
-        self.on(node, "closed: a log is", async move { log.close().await })
+        let folder = self.folder(node, RECORDS);
+        self.on(node, "closed: a log is", async move { log.close().await })?;
+        if folder.injured() > 0 || folder.is_altered() {
+            return Ok(());
+        }
+        verify(&folder, &self.files(node, SNAPSHOTS, "")).map_err(|what| self.failure(what))
     }
 
     /// It closes them, is killed, or loses its power.
@@ -546,12 +554,25 @@ impl Crew {
     }
 
     pub fn appends(&mut self, node: u32, kind: Kind, size: usize) -> Outcome<u64> {
-        let record = kind.numbered(self.made.len(), size);
+        let record = self.record(kind, size);
         let call = self.begins_to_append(node, record.clone());
         let position = self.succeeds("available: a record is confirmed", &call)?;
+        self.confirms(kind, record, position).map(|()| position)
+    }
+
+    /// One that is like none which is confirmed.
+    pub fn record(&self, kind: Kind, size: usize) -> Vec<u8> {
+        kind.numbered(self.made.len(), size)
+    }
+
+    pub fn confirms(&mut self, kind: Kind, record: Vec<u8>, position: u64) -> Outcome {
         self.made.insert(record, position);
         let before = self.records.insert(position, kind);
-        self.equal("same: a position is confirmed once", before, None).map(|()| position)
+        self.equal("same: a position is confirmed once", before, None)
+    }
+
+    pub fn position_of(&self, record: &[u8]) -> Option<u64> {
+        self.made.get(record).copied()
     }
 
     /// Appends three times what those keep that trim.

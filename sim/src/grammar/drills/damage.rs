@@ -1,7 +1,7 @@
 //! Records or snapshots are damaged, or cannot be read for a while.
 
-use net_sdk::FoldError;
 use net_sdk::log::{Entry, Gone, Start};
+use net_sdk::{CallError, FoldError};
 
 use super::crew::{
     ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
@@ -348,4 +348,25 @@ pub(super) fn withheld(crew: &mut Crew) -> Outcome {
     crew.folder(SPARE, RECORDS).fail_reads([].into());
     let entry = crew.succeeds("kept: a reader is answered", &calls[0])?;
     crew.holds("kept: it gets the record", matches!(entry, Entry::Record(it) if it.position == position))
+}
+
+/// It hears which one is lost and why, and gets those behind it.
+pub(super) fn read_from_afar(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (lost, node) = (ruin(crew, |_| Ok(()))?, crew.case([1, 2]));
+    crew.elects(1)?;
+    let remote = crew.remote(node)?;
+    let [first, second] = crew.does(DESK, "kept: a caller is answered", async move {
+        let mut all = Vec::new();
+        while all.len() < 2 {
+            all.extend(remote.read(lost + all.len() as u64).await?);
+        }
+        Ok::<_, CallError>([all.remove(0), all.remove(0)])
+    })?;
+    crew.equal(
+        "told: that it is damaged",
+        first,
+        Entry::Lost { positions: lost..lost + 1, why: Gone::Damaged },
+    )?;
+    crew.holds("kept: the next record", matches!(second, Entry::Record(it) if it.position == lost + 1))
 }

@@ -12,7 +12,7 @@ use super::tally::Kind;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
-const CHANNEL: &str = "news";
+pub(super) const CHANNEL: &str = "news";
 /// More events than a drill has.
 pub(super) const MANY: u64 = 1_000;
 
@@ -142,6 +142,10 @@ pub(super) fn refused(crew: &mut Crew) -> Outcome {
     }
     crew.does(1, "error: the log is guarded", guard(LOG, Right::Host))?;
     let _channel = open(crew, 1, MANY)?;
+    let (desk, node) = (crew.mesh(DESK)?, crew.id(1));
+    crew.world.run_for(WATCH)?;
+    let logs = [CHANNEL, "read"].map(|name| desk.logs_of(node, name));
+    crew.equal("rights: others see in which log a name is", logs, [vec![LOG.to_string()], vec![]])?;
     let host = |mesh: Mesh, log| async move { mesh.host_events_on(&log, "bus", Hosting::default()).await };
     let _kept = crew.does(1, "bus: a name opens", host(mesh, log))?;
     let mesh = crew.mesh(2)?;

@@ -166,3 +166,34 @@ pub(super) fn slow_and_chosen(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// The leader takes records again, and does not wait for the call to be given up. That ends when the successor is well.
+pub(super) fn abandoned(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let hangs = crew.case([true, false]);
+    if hangs {
+        crew.folder(2, RECORDS).stall();
+    } else {
+        crew.cuts(2, true);
+    }
+    // So it lacks a record, and nobody knows yet why.
+    crew.appends(1, Kind::Plain, 0)?;
+    let (log, id, term) = (crew.log(1), crew.id(2), crew.status(1)?.term);
+    let call = [crew.has_begun(1, async move { log.elect(id).await })?];
+    crew.wait("asked: no voter is elected that lacks records", WATCH / 16, &call)?;
+    crew.patience = WATCH;
+    for node in [1, 3, 1, 3] {
+        crew.appends(node, Kind::Plain, 0)?;
+        crew.wait("asked: no voter is elected that lacks records", WATCH / 4, &call)?;
+    }
+    crew.shows(3, "calm: a hand-over that fails ends no term", ms(0), &|it| it.term == term)?;
+    if hangs {
+        crew.folder(2, RECORDS).go_on();
+    } else {
+        crew.cuts(2, false);
+    }
+    crew.patience = PATIENCE;
+    crew.succeeds("asked: a voter is elected that has caught up", &call[0])?;
+    crew.has_all(2)
+}

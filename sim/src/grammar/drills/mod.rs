@@ -15,9 +15,11 @@ mod latest;
 mod leaders;
 mod limits;
 mod outdated;
+mod readers;
 mod remains;
 mod returns;
 mod room;
+mod shift;
 mod spoiled;
 mod stalls;
 mod states;
@@ -25,6 +27,7 @@ mod sweeps;
 mod tally;
 mod trimmed;
 mod updates;
+mod verify;
 mod walks;
 
 use crate::run::Failure;
@@ -205,6 +208,15 @@ const ALL: &[(&str, Drill)] = &[
     ("only one of the new nodes knows that the log exists", remains::one_knows),
     ("a record with a name is replaced, and was repeated elsewhere", returns::named_aside),
     ("only a follower hears a voter that has lost its copy", copies::lost_unheard),
+    ("any call meets any trouble, with any number of voters", shift::walk),
+    ("a subscriber returns to a nearer member", readers::nearer),
+    ("a member with a dead letter dies", readers::dead_letter),
+    ("the smaller one of two histories is nearest to a subscriber", readers::outnumbered),
+    ("a successor fails in a hand-over", leaders::abandoned),
+    ("callers append at a member whose program has filled its room", appends::crowded),
+    ("a receipt for no records waits behind one that is in doubt", appends::flushed),
+    ("a member has no room for the snapshot that it needs", room::for_snapshot),
+    ("a caller reads a record that all voters have lost", damage::read_from_afar),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

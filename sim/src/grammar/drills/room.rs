@@ -3,7 +3,7 @@
 use std::sync::mpsc::Receiver;
 
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::log::{LogError, WhenFull};
+use net_sdk::log::{LogError, Stall, WhenFull};
 
 use super::crew::{
     ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
@@ -12,6 +12,7 @@ use super::events;
 use super::tally::{Kind, OLD, WEIGHT};
 use crate::disk::Disk;
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 
 fn open(crew: &mut Crew, nodes: &[u32]) -> Outcome {
     crew.open_as(nodes, &|log| log.when_full(WhenFull::Trim))
@@ -272,4 +273,27 @@ pub(super) fn elections(crew: &mut Crew) -> Outcome {
         }
     }
     crew.floods(2)
+}
+
+/// It does not follow meanwhile, and goes on from the snapshot as soon as it can keep that.
+pub(super) fn for_snapshot(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.cuts(3, true);
+    crew.trim(&[1, 2])?;
+    crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Full);
+    crew.cuts(3, false);
+    let id = crew.id(3);
+    crew.world.run_for(2 * WATCH)?;
+    crew.shows(1, "shown: who lacks a snapshot", ms(0), &|it| it.without_snapshot == [id])?;
+    crew.shows(3, "shown: that it does not follow", ms(0), &|it| it.stall() == Some(Stall::Joining))?;
+    if crew.case([false, true]) {
+        crew.trim(&[1, 2])?;
+    }
+    crew.folder(3, SNAPSHOTS).mend(0);
+    crew.shows(1, "shown: that all have a snapshot", PATIENCE, &|it| it.without_snapshot.is_empty())?;
+    crew.latest(3)?;
+    crew.compute(&[3], OLD)?;
+    crew.agree(&VOTERS, &[])
 }

@@ -6,15 +6,13 @@ use std::mem::replace;
 use net_proto::time::Duration;
 use net_sdk::ReplicatedLog;
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, HAND_OVER, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::DiskFault;
 
 const STEPS: usize = 24;
-/// A leader waits so long at most before it hands over.
-const HAND_OVER: Duration = ms(192_000);
 /// A lane is open again by then. Much later a node looks after its absent voters, which would mend one that was forgotten.
 const LINKED: Duration = ms(15_000);
 
