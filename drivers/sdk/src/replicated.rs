@@ -25,7 +25,7 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
-use net_proto::replica::{Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
+use net_proto::replica::{Grant, Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
@@ -698,7 +698,7 @@ impl ReplicatedLog {
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet or has lost its copy, and for a majority of them all; one that
     /// votes already may be away, as [`Self::status`] shows. A later call takes this one's
-    /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
+    /// place if the leader has begun to carry this one out; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
     ///
     /// In a log with folds it then waits until this node hears a majority of them that is not [without a snapshot](Status::without_snapshot).
@@ -712,6 +712,11 @@ impl ReplicatedLog {
             !status.is_placed
                 && status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters)
         };
+        // That it seems so already proves nothing: this copy may lag, or its leader have been replaced.
+        if is_aim(&self.status()) {
+            self.group.wish(self.group.new_call()?, Wish::Voters(voters.clone()));
+            self.barrier().await?;
+        }
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
         let is_done =
             |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote && !it.has_lost_vote);
@@ -772,24 +777,28 @@ impl ReplicatedLog {
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.
     /// It keeps the lead until it fails, or this or [`Self::prefer`] is called again.
     ///
-    /// `Ok`: this node has seen it lead. It waits while there is no majority, that node cannot be reached, or its disk is full or hangs. If the
+    /// `Ok`: it has led at some moment of this call. That waits while there is no majority, that node cannot be reached, or its disk is full or hangs. If the
     /// future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
-        // The leader takes no wish of a member that lags, and nothing would show here that it has not.
-        if node != self.mesh.id() && self.status().leader == Some(node) {
-            self.barrier().await?;
-        }
-        let can = |status: &Status| status.voters().any(|voter| voter == node);
-        while !can(&self
-            .until_granted(Wish::Leader(node), |now| now.leader == Some(node) || !can(now))
-            .await?)
-        {
-            // A copy that catches up passes through old lists.
-            if !can(&self.agreed(|_| true).await?) {
-                return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
+        let is_unable = |status: &Status| status.voters().all(|voter| voter != node);
+        loop {
+            match self.until_granted(Wish::Leader(node), is_unable).await? {
+                Some(Grant::Moved(term)) => {
+                    return self.until(|now| now.term >= term && now.leader.is_some()).await.map(drop);
+                }
+                Some(Grant::Taken(term)) => {
+                    self.barrier().await?;
+                    if self.status().term == term {
+                        return Ok(());
+                    }
+                }
+                // A copy that catches up passes through old lists.
+                None if is_unable(&self.agreed(|_| true).await?) => {
+                    return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
+                }
+                None => {}
             }
         }
-        Ok(())
     }
 
     /// From now on this voter leads whenever it can; with `None` the one that is nearest to a majority does, as at first. All members go by it,
@@ -797,21 +806,20 @@ impl ReplicatedLog {
     ///
     /// `Ok`: that is committed, and the lead moves within seconds; after up to three minutes if that node was preferred already, and the leader has
     /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority. If the future is dropped, it may
-    /// still come about.
+    /// still come about. Calls that are under way together have no order.
     pub async fn prefer(&self, node: impl Into<Option<EntityId>>) -> Result<(), LogError> {
         let node = node.into();
         let unable = |status: &Status| {
             node.filter(|node| !status.members.iter().any(|it| it.node == *node && it.is_to_vote))
         };
         loop {
-            self.until_granted(Wish::Prefer(node), |now| now.preferred == node || unable(now).is_some())
-                .await?;
+            let grant = self.until_granted(Wish::Prefer(node), |now| unable(now).is_some()).await?;
             let status = self.agreed(|_| true).await?;
             if let Some(node) = unable(&status) {
                 return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
             }
-            // Else a new leader has taken it back.
-            if status.preferred == node {
+            // Else a new leader may have taken it back.
+            if grant == Some(Grant::Taken(status.term)) {
                 return Ok(());
             }
         }
@@ -833,16 +841,17 @@ impl ReplicatedLog {
         }
     }
 
-    async fn until_granted(&self, wish: Wish, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
-        // That it seems so already proves nothing: this copy may lag, or the lead be on its way to another node.
-        if is(&self.status()) {
-            self.group.wish(wish.clone());
-            self.barrier().await?;
-        }
+    /// Says a wish until a leader has granted it; `None` if the status is so first. That a status shows it done proves nothing: this copy may lag.
+    async fn until_granted(
+        &self,
+        wish: Wish,
+        is: impl Fn(&Status) -> bool,
+    ) -> Result<Option<Grant>, LogError> {
+        let call = self.group.new_call()?;
         loop {
-            self.group.wish(wish.clone());
-            if let Ok(status) = rt::first(self.group.until(&is), pause(&self.mesh, AGAIN)).await {
-                return status;
+            self.group.wish(call, wish.clone());
+            if let Ok(grant) = rt::first(self.group.granted(call, &is), pause(&self.mesh, AGAIN)).await {
+                return grant;
             }
         }
     }

@@ -237,6 +237,9 @@ bugs! {
     FirstFileKept: "a copy whose first file is emptied takes the snapshots beside that into another log",
     VotedTwice: "a voter gives its vote to each candidate of a term",
     SnapshotUnawaited: "a change of the voters is done though the new ones lack a snapshot",
+    OwnDiskTrusted: "a leader counts on its own disk when it takes the vote of another member",
+    CaughtUpOnce: "a leader counts on a voter that had caught up, and has said since that it cannot write",
+    GrantUntold: "a member is not told that its wish was granted, and says it again over a later one",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",
     LineageUntold: "copies compare only the terms of their records, not who has written them",

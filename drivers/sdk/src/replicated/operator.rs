@@ -178,7 +178,8 @@ impl RemoteLog {
         self.records(Asked::Once(name, records))
     }
 
-    /// As [`Log::last`](crate::Log::last) at that node. It takes the right to [`Read`](Right::Read) the name, too.
+    /// As [`Log::last`](crate::Log::last) at that node. After a crash that may be less than it has said before, until it has a leader again. It takes the
+    /// right to [`Read`](Right::Read) the name, too.
     pub fn last(&self) -> Call<u64> {
         self.records(Asked::Last)
     }

@@ -46,6 +46,14 @@ impl Lead {
         self.progress.get(node).is_some_and(|progress| progress.flow == Flow::Read && progress.next == from)
     }
 
+    /// This node cannot write just now. If it had caught up, it has to again: a step may have waited for long since.
+    pub fn doubt(&mut self, node: &EntityId) {
+        let caught_up = self.progress.get_mut(node).filter(|it| it.rounds.present.is_none());
+        if let Some(progress) = caught_up.filter(|_| !planted!(CaughtUpOnce)) {
+            progress.rounds = Rounds::default();
+        }
+    }
+
     /// Waits for nothing from a node whose next record is at or before the base: it is due a BASE. Whether that is so.
     pub fn stop_waiting(&mut self, node: &EntityId, base: u64) -> bool {
         let Some(progress) = self.progress.get_mut(node).filter(|progress| progress.next <= base) else {
@@ -492,7 +500,11 @@ impl Replica {
         // Whoever comes learns first. Records may wait for a voter, so it becomes one only when it has caught up.
         let has_caught_up =
             |node: &EntityId| progress(node).is_some_and(|now| now.rounds.are_over(self.listed()));
-        let is_there = |node: &EntityId| *node == self.me || self.hears(node) && has_caught_up(node);
+        // Others commit without the leader's disk, which may hang.
+        let has_list = self.durable >= self.listed() || planted!(OwnDiskTrusted);
+        let is_there = |node: &EntityId| {
+            if *node == self.me { has_list } else { self.hears(node) && has_caught_up(node) }
+        };
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node) && list.len() < MAX_LISTED);
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));

@@ -33,7 +33,7 @@ use super::aside::Aside;
 use super::beside::Beside;
 use super::disk::{Disk, Unsound, in_memory};
 use super::founding::{Founding, Stand, Voters};
-use super::message::{Message, Wish};
+use super::message::{Grant, Message, Wish};
 use super::plane::Link;
 use super::saved::Offers;
 use super::status::Status;
@@ -97,6 +97,8 @@ pub enum Told {
     Settled(Run, Outcome),
     /// Readers have been told all that was committed, anywhere, when [`Replicated::ask_latest`] was given this number.
     Latest(u64),
+    /// The answer to the [wish](Replicated::wish) of this call. No call has the number if the wish is from before this copy was opened.
+    Granted(u64, Grant),
     /// An answer to [`Replicated::read`].
     Page(Page),
     /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
@@ -408,12 +410,14 @@ impl Replicated {
         self.settle(now);
     }
 
-    /// Asks the leader for something, if there is one.
-    pub fn wish(&mut self, now: Instant, wish: Wish) {
+    /// Asks the leader for something, if there is one. [`Told::Granted`] may name the `call`, which is another number for each wish since this copy
+    /// was opened, and the same for a repetition.
+    pub fn wish(&mut self, now: Instant, call: u64, wish: Wish) {
+        let number = self.nonce().wrapping_add(call);
         if let Phase::Keeping(replica, _) = &self.phase {
             match replica.leader() {
-                Some(leader) if leader == self.me => self.grant(now, leader, wish),
-                Some(leader) => self.send(leader, &Message::Wish(wish)),
+                Some(leader) if leader == self.me => self.grant(now, (leader, number), wish),
+                Some(leader) => self.send(leader, &Message::Wish(number, wish)),
                 None => {}
             }
         }
@@ -702,7 +706,8 @@ impl Replicated {
             }
             Message::Upkeep(message) => self.upkeep(now, from, message),
             Message::Submit(term, submission) => self.take(from, term, submission),
-            Message::Wish(wish) => self.grant(now, from, wish),
+            Message::Wish(number, wish) => self.grant(now, (from, number), wish),
+            Message::Granted(number, grant) => self.granted((self.me, number), grant),
         }
     }
 

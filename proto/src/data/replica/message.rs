@@ -39,8 +39,9 @@ const STARVED: u8 = 25;
 const LACKS: u8 = 26;
 const ARCHIVE: u8 = 27;
 const COPY: u8 = 28;
+const GRANTED: u8 = 33;
 
-/// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
+/// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it gets a [`Grant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
     /// These nodes are to vote, and no others.
@@ -49,6 +50,15 @@ pub enum Wish {
     Leader(EntityId),
     /// This voter is to lead whenever it can; `None`: the one that is nearest to a majority.
     Prefer(Option<EntityId>),
+}
+
+/// A leader's word that it has carried out a wish, so that a repetition could only undo a later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grant {
+    /// The leader of this term has. It may have been replaced unawares: that is ruled out once a later record is committed in this term.
+    Taken(u64),
+    /// The lead has gone to the voter that was asked for, in this term.
+    Moved(u64),
 }
 
 /// A message between two copies of a log.
@@ -80,8 +90,10 @@ pub enum Message {
     Lineage(Lineage),
     /// To the leader of this term: append this.
     Submit(u64, Submission),
-    /// To the leader.
-    Wish(Wish),
+    /// To the leader, with a number that is the same in each repetition.
+    Wish(u64, Wish),
+    /// The answer to the wish with this number.
+    Granted(u64, Grant),
 }
 
 impl Wire for Message {
@@ -126,8 +138,15 @@ impl Wire for Message {
                 Self::Archive(ranges.collect::<Result<_, DecodeError>>()?)
             }
             LINEAGE => Self::Lineage(Lineage::read(r)?),
-            PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
-            PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
+            PREFER => {
+                let number = r.u64("number")?;
+                let node = if r.is_empty() { None } else { Some(EntityId(r.array("node")?)) };
+                Self::Wish(number, Wish::Prefer(node))
+            }
+            GRANTED => {
+                let (wish, term) = (r.u64("number")?, number(r, "term")?);
+                Self::Granted(wish, if flag(r)? { Grant::Moved(term) } else { Grant::Taken(term) })
+            }
             SUBMIT => {
                 let term = number(r, "term")?;
                 let condition = r.u8("condition")?;
@@ -147,14 +166,15 @@ impl Wire for Message {
                 Self::Submit(term, Submission { run, last, is_named: condition == 2 })
             }
             VOTERS => {
+                let number = r.u64("number")?;
                 let (value, limit) = (u64::from(r.u8("voters")?), MAX_VOTERS as u64);
                 if value > limit {
                     return Err(DecodeError::TooLarge { what: "voters", value, limit });
                 }
                 let nodes = (0..value).map(|_| r.array("node").map(EntityId));
-                Self::Wish(Wish::Voters(nodes.collect::<Result<_, _>>()?))
+                Self::Wish(number, Wish::Voters(nodes.collect::<Result<_, _>>()?))
             }
-            ELECT => Self::Wish(Wish::Leader(EntityId(r.array("node")?))),
+            ELECT => Self::Wish(r.u64("number")?, Wish::Leader(EntityId(r.array("node")?))),
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -197,8 +217,15 @@ impl Wire for Message {
                 ranges.iter().flat_map(|it| [it.start, it.end]).try_for_each(|position| w.u64(position))
             }
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
-            Self::Wish(Wish::Prefer(node)) => {
+            Self::Granted(number, grant @ (Grant::Taken(term) | Grant::Moved(term))) => {
+                w.u8(GRANTED)?;
+                w.u64(*number)?;
+                w.u64(*term)?;
+                w.u8(matches!(grant, Grant::Moved(_)).into())
+            }
+            Self::Wish(number, Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
+                w.u64(*number)?;
                 node.iter().try_for_each(|node| w.put(&node.0))
             }
             Self::Submit(term, Submission { run, last, is_named }) => {
@@ -208,12 +235,15 @@ impl Wire for Message {
                 last.iter().try_for_each(|last| w.u64(*last))?;
                 run.encode(w)
             }
-            Self::Wish(Wish::Voters(nodes)) => {
-                w.put(&[VOTERS, nodes.len() as u8])?;
+            Self::Wish(number, Wish::Voters(nodes)) => {
+                w.u8(VOTERS)?;
+                w.u64(*number)?;
+                w.u8(nodes.len() as u8)?;
                 nodes.iter().try_for_each(|node| w.put(&node.0))
             }
-            Self::Wish(Wish::Leader(node)) => {
+            Self::Wish(number, Wish::Leader(node)) => {
                 w.u8(ELECT)?;
+                w.u64(*number)?;
                 w.put(&node.0)
             }
         }
@@ -243,20 +273,21 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 11] {
+pub fn steering_samples() -> [(&'static str, Message); 12] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
         ("DISTANCE", Message::Distance(Some(Duration::from_millis(20)))),
         ("DISTANCE, unfit", Message::Distance(None)),
-        ("PREFER", Message::Wish(Wish::Prefer(Some(EntityId([2; 32]))))),
-        ("PREFER, nobody", Message::Wish(Wish::Prefer(None))),
+        ("PREFER", Message::Wish(0x44, Wish::Prefer(Some(EntityId([2; 32]))))),
+        ("PREFER, nobody", Message::Wish(0x44, Wish::Prefer(None))),
         ("HANGS", Message::Hangs(true)),
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
         ("STARVED", Message::Starved(true)),
         ("LACKS", Message::Lacks(true, 7)),
         ("ARCHIVE", Message::Archive([1..3, 8..VARINT_MAX].into())),
         ("COPY", Message::Copy(0x33)),
+        ("GRANTED", Message::Granted(0x44, Grant::Moved(5))),
     ]
 }
 
@@ -269,8 +300,8 @@ pub fn message_samples() -> Vec<(&'static str, Message)> {
     [
         ("HELLO", Message::Hello(Stand::Keeps(0xa7))),
         ("SUBMIT", Message::Submit(5, Submission { run, last: Some(9), is_named: false })),
-        ("VOTERS", Message::Wish(Wish::Voters([EntityId([1; 32])].into()))),
-        ("ELECT", Message::Wish(Wish::Leader(EntityId([2; 32])))),
+        ("VOTERS", Message::Wish(0x44, Wish::Voters([EntityId([1; 32])].into()))),
+        ("ELECT", Message::Wish(0x44, Wish::Leader(EntityId([2; 32])))),
     ]
     .into_iter()
     .chain(upkeep)

@@ -14,6 +14,7 @@ mod founding;
 mod latest;
 mod leaders;
 mod limits;
+mod orders;
 mod outdated;
 mod readers;
 mod remains;
@@ -217,6 +218,13 @@ const ALL: &[(&str, Drill)] = &[
     ("a receipt for no records waits behind one that is in doubt", appends::flushed),
     ("a member has no room for the snapshot that it needs", room::for_snapshot),
     ("a caller reads a record that all voters have lost", damage::read_from_afar),
+    ("an order is carried out, and a later one, before its caller hears anything", orders::overtaken),
+    ("an order is refused after another one was carried out", orders::refused),
+    ("voters go while the disk of their leader hangs", orders::hung_leader),
+    ("a leader cannot list its snapshots", spoiled::unlisted),
+    ("an order is given at a member that has missed a term", orders::outdated),
+    ("an order is given during a hand-over", orders::reconsidered),
+    ("a voter cannot write any more while a change waits", orders::waited),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -4,7 +4,6 @@
 //! So each call meets each number of voters and each kind of trouble, and no such pair is picked by hand.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::Receiver;
 
 use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Refused, Stall, Start, Status};
@@ -13,6 +12,7 @@ use net_sdk::{EntityId, ReplicatedLogBuilder};
 use super::crew::{
     ALL, Crew, DESK, HAND_OVER, KEEP, LARGE, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, WATCH,
 };
+use super::orders::Order;
 use super::tally::{Kind, OLD};
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::DiskFault;
@@ -46,13 +46,6 @@ enum Lead {
     Elected(u32),
     /// One was elected, and its term may have ended.
     Unknown,
-}
-
-#[derive(Clone, Debug)]
-enum Order {
-    Members(Vec<u32>),
-    Prefer(Option<u32>),
-    Elect(u32),
 }
 
 struct Shift<'a> {
@@ -366,9 +359,15 @@ impl Shift<'_> {
         let (watched, before) = (self.crew.log(watcher), self.crew.status(watcher)?);
         let old = news(&before);
         let changed = self.crew.has_begun(watcher, async move { watched.changed(&before).await })?;
-        let answer = self.asks(node, &order)?;
+        let is_remote = self.crew.rng.chance(500_000);
+        let answer = order.begins(self.crew, node, is_remote)?;
         let is_disturbed = self.crew.rng.chance(500_000) && self.disturbs(&order, [node, watcher])?;
-        let answer = self.crew.ends("asked: an order ends", &answer)?;
+        let mut answer = self.crew.ends("asked: an order ends", &answer)?;
+        // A leader may have been replaced before it had passed the change on.
+        if is_disturbed && answer.is_err() && matches!(order, Order::Members(_)) {
+            let again = order.begins(self.crew, node, is_remote)?;
+            answer = self.crew.ends("asked: an order ends", &again)?;
+        }
         let (can, rule) = match &order {
             Order::Prefer(node) => {
                 (node.is_none_or(|it| self.voters.contains(&it)), "any voter is preferred")
@@ -402,50 +401,33 @@ impl Shift<'_> {
         Ok(())
     }
 
-    /// A member has trouble for a while, from some moment of this order on: mostly the one that is to lead. Whether there was one.
+    /// A member has trouble for a while, from some moment of this order on: mostly the one that leads, or is to. Whether there was one.
     fn disturbs(&mut self, order: &Order, spared: [u32; 2]) -> Outcome<bool> {
         let (other, trouble) =
             (self.any(&MEMBERS), self.any(&[Trouble::Stopped, Trouble::CutOff, Trouble::Hanging]));
+        let leader = self.crew.log(spared[0]).status().leader;
+        let leader = MEMBERS.into_iter().find(|node| leader == Some(self.crew.id(*node)));
         let node = match order {
-            Order::Elect(node) | Order::Prefer(Some(node)) if self.crew.rng.chance(700_000) => *node,
-            _ => other,
+            Order::Elect(node) | Order::Prefer(Some(node)) if self.crew.rng.chance(500_000) => *node,
+            _ => leader.filter(|_| self.crew.rng.chance(500_000)).unwrap_or(other),
         };
         if spared.contains(&node) || self.troubles.contains_key(&node) {
             return Ok(false);
         }
-        let moment = magnitude(&mut self.crew.rng, 64) - 1;
+        let moment = if self.crew.rng.chance(500_000) { 0 } else { magnitude(&mut self.crew.rng, 64) };
         self.crew.world.run_for(ms(moment))?;
         self.begins_trouble(node, trouble)?;
-        // Who votes in the middle of a change is not in the model.
-        if self.can_spare(node) && !matches!(order, Order::Members(_)) {
+        // No step of a change counts on a member whose trouble began before it. Later on one may have.
+        let goes_on = match order {
+            Order::Members(voters) => moment == 0 && self.is_majority(voters, |_, trouble| trouble.is_none()),
+            _ => true,
+        };
+        if self.can_spare(node) && goes_on {
             self.crew.appends(spared[0], Kind::Plain, 0)?;
         }
         let time = magnitude(&mut self.crew.rng, 4_000);
         self.crew.world.run_for(ms(time))?;
         self.ends_trouble(node).map(|()| true)
-    }
-
-    fn asks(&mut self, node: u32, order: &Order) -> Outcome<Receiver<Result<(), String>>> {
-        let is_remote = self.crew.rng.chance(500_000);
-        self.crew.notes(format!("{node} is asked for {order:?}, by the desk: {is_remote}"));
-        let (log, remote, ids) = (self.crew.log(node), self.crew.remote(node)?, self.ids(0..=5));
-        let (order, id) = (order.clone(), move |node: u32| ids[node as usize]);
-        self.crew.has_begun(if is_remote { DESK } else { node }, async move {
-            if is_remote {
-                let call = match order {
-                    Order::Members(voters) => remote.members(voters.into_iter().map(id)),
-                    Order::Prefer(node) => remote.prefer(node.map(id)),
-                    Order::Elect(node) => remote.elect(id(node)),
-                };
-                return call.within(PATIENCE).await.map(drop).map_err(|error| error.to_string());
-            }
-            match order {
-                Order::Members(voters) => log.members(voters.into_iter().map(id)).await,
-                Order::Prefer(node) => log.prefer(node.map(id)).await,
-                Order::Elect(node) => log.elect(id(node)).await,
-            }
-            .map_err(|error| error.to_string())
-        })
     }
 
     // --- rules

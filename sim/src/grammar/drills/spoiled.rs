@@ -2,7 +2,8 @@
 
 use super::crew::{Crew, DESK, KEEP, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
-use super::tally::{LENIENT, OLD, Tally};
+use super::tally::{Kind, LENIENT, OLD, Tally};
+use crate::plan::DiskFault;
 
 /// All voters have trimmed behind one snapshot, and no state is left that could make another.
 fn at_rest(crew: &mut Crew) -> Outcome {
@@ -121,4 +122,25 @@ pub(super) fn unread_in_recovery(crew: &mut Crew) -> Outcome {
     refusal(crew, 2, false)?;
     crew.folder(2, SNAPSHOTS).fail_reads([].into());
     alone(crew)
+}
+
+/// A follower that needs a BASE waits to hear which snapshots its leader has. So that hands over, though it was asked for.
+pub(super) fn unlisted(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let computing = crew.case([&[2][..], &[]]);
+    crew.compute(computing, OLD)?;
+    crew.kills(3);
+    crew.trim(&[1, 2])?;
+    crew.kills(1);
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    crew.open(&[1])?;
+    crew.elects(1)?;
+    crew.open(&[3])?;
+    crew.appends(3, Kind::Plain, 0)?;
+    let (log, id) = (crew.log(2), crew.id(1));
+    crew.does(2, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+    crew.world.run_for(3 * WATCH)?;
+    crew.shows(2, "calm: the lead does not go back there", WATCH / 4, &|it| {
+        it.leader.is_some_and(|it| it != id)
+    })
 }

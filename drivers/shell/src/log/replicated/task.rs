@@ -297,7 +297,7 @@ impl Task {
         if stays {
             self.copy.end_trial(now);
         }
-        wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
+        wishes.into_iter().for_each(|(call, wish)| self.copy.wish(now, call, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
         if is_closing {
@@ -387,6 +387,7 @@ impl Task {
                 }
                 Told::Settled(run, outcome) => desk.settle(run, outcome),
                 Told::Latest(question) => desk.latest = question,
+                Told::Granted(call, grant) => desk.grant(call, grant),
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
                 Told::Offers(offers) => desk.offers = offers,

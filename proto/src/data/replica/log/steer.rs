@@ -7,7 +7,7 @@ use core::mem;
 
 use super::super::lag::Commits;
 use super::super::{MAX_MEMBERS, Place, Policy, Room, Saved, Site, Timeouts, placement};
-use super::{Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
+use super::{Grant, Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
 
@@ -50,10 +50,14 @@ struct Successor {
     position: u64,
 }
 
+/// Who has said a wish, and its number.
+type Asker = (EntityId, u64);
+
 /// The last hand-over that somebody asked for, until that node leads.
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     node: EntityId,
+    asker: Asker,
     /// When it began, and how far the node was then.
     at: Instant,
     matched: Option<u64>,
@@ -188,27 +192,44 @@ impl Replicated {
     }
 
     /// Somebody wants something of the leader. Who sees that nothing happened asks again.
-    pub(super) fn grant(&mut self, now: Instant, from: EntityId, wish: Wish) {
+    pub(super) fn grant(&mut self, now: Instant, asker @ (from, _): Asker, wish: Wish) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         // A wish can wait in its lane for as long as a cut lasts, and must not undo what others were told since. Lanes keep the order: its
         // sender had not given up before that if it has acknowledged the newest list, and the record that confirms the last wish.
         let last = replica.last().position;
         let news = replica.kept.newest().0.max(last.min(self.steering.wished + 1));
         let is_late = replica.is_leader() && from != self.me && replica.lead.matched(&from) < Some(news);
-        match wish {
+        // A hand-over that is under way would undo it.
+        let grant = replica.can_lead().is_ok().then(|| Grant::Taken(replica.term()));
+        let is_so = match wish {
             _ if is_late => return,
             // One for a voter that is away is repeated for ever, and would shut out members that lag.
-            Wish::Leader(node) if node != self.me => return self.elect(now, node),
-            Wish::Leader(node) => self.elect(now, node),
+            Wish::Leader(node) if node != self.me => return self.elect(now, asker, node),
+            Wish::Leader(node) => {
+                self.elect(now, asker, node);
+                true
+            }
             Wish::Prefer(node) => self.prefer(now, node),
             Wish::Voters(voters) => self.name_voters(now, from, &voters),
-        }
+        };
         self.steering.wished = last;
+        if let Some(grant) = grant.filter(|_| is_so) {
+            self.granted(asker, grant);
+        }
     }
 
-    /// A member wants these nodes to vote, and no others.
-    fn name_voters(&mut self, now: Instant, from: EntityId, voters: &[EntityId]) {
-        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+    /// Tells who has asked, which may be this node. That may not see it: a later wish can be carried out before it looks.
+    pub(super) fn granted(&mut self, (node, number): Asker, grant: Grant) {
+        if node == self.me {
+            self.told.push_back(Told::Granted(number.wrapping_sub(self.nonce()), grant));
+        } else if self.others.get(&node).is_some_and(|other| other.is_up) && !planted!(GrantUntold) {
+            self.send(node, &Message::Granted(number, grant));
+        }
+    }
+
+    /// A member wants these nodes to vote, and no others. Whether the newest list says so now.
+    fn name_voters(&mut self, now: Instant, from: EntityId, voters: &[EntityId]) -> bool {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return false };
         let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
         let rest = replica.members().aim.iter().map(|(node, _)| *node);
         aim.extend(
@@ -222,13 +243,13 @@ impl Replicated {
             aim.remove(last);
         }
         let policy = replica.members().policy;
-        if aim != replica.members().aim || policy.is_placed || policy.chosen.is_some() {
-            _ = replica.set_aim(now, aim, Policy { is_placed: false, chosen: None, ..policy }, &mut self.out);
-        }
+        let named = Policy { is_placed: false, chosen: None, ..policy };
+        aim == replica.members().aim && policy == named
+            || replica.set_aim(now, aim, named, &mut self.out).is_ok()
     }
 
     /// Somebody wants this node to lead. It then keeps the lead, whoever is nearer or preferred.
-    fn elect(&mut self, now: Instant, node: EntityId) {
+    fn elect(&mut self, now: Instant, asker: Asker, node: EntityId) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // Records would wait for a whole round each time that it is asked for.
         let is_unfit = self.others.get(&node).is_some_and(|other| other.standing.is_unfit);
@@ -242,31 +263,31 @@ impl Replicated {
             self.steering.elected = replica.term() + u64::from(!replica.is_leader());
         } else if !is_unfit && !is_stalled && replica.hand_over_again(now, node, tries, &mut self.out).is_ok()
         {
-            self.steering.attempt = Some(Attempt { node, at: now, matched, tries, is_over: false });
+            self.steering.attempt = Some(Attempt { node, asker, at: now, matched, tries, is_over: false });
         }
     }
 
     /// LEAD is about to leave. Only now does a successor hear that it was asked for: the hand-over might have ended before.
     pub(super) fn before_lead(&mut self, to: EntityId) {
         if self.steering.attempt.is_some_and(|it| it.node == to && !it.is_over) {
-            self.send(to, &Message::Wish(Wish::Leader(to)));
+            self.send(to, &Message::Wish(0, Wish::Leader(to)));
         }
     }
 
-    /// Somebody wants this node to lead whenever it can, or the nearest one.
-    fn prefer(&mut self, now: Instant, preferred: Option<EntityId>) {
-        let Phase::Keeping(replica, _) = &mut self.phase else { return };
-        let (members, was_elected) =
-            (replica.members(), mem::take(&mut self.steering.elected) == replica.term());
+    /// Somebody wants this node to lead whenever it can, or the nearest one. Whether the newest list says so now.
+    fn prefer(&mut self, now: Instant, preferred: Option<EntityId>) -> bool {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return false };
+        let members = replica.members();
+        if preferred.is_some_and(|node| !members.aim.contains(&(node, true))) {
+            return false;
+        }
+        let was_elected = mem::take(&mut self.steering.elected) == replica.term();
         // A program may say it again and again. That must neither keep the lead from moving, nor hurry it to a node that fails with it.
         if was_elected || members.policy.preferred != preferred || planted!(PreferRestarts) {
             (self.steering.moves, self.steering.successor) = (None, None);
         }
-        let is_voter = preferred.is_none_or(|node| members.aim.contains(&(node, true)));
-        if is_voter && members.policy.preferred != preferred {
-            let (aim, policy) = (members.aim.clone(), Policy { preferred, ..members.policy });
-            _ = replica.set_aim(now, aim, policy, &mut self.out);
-        }
+        let (aim, policy) = (members.aim.clone(), Policy { preferred, ..members.policy });
+        policy == members.policy || replica.set_aim(now, aim, policy, &mut self.out).is_ok()
     }
 
     // --- what follows from it
@@ -304,12 +325,15 @@ impl Replicated {
         }
         steering.commits.note(now, replica.committed);
 
-        steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
+        let elected = steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
         steering.attempt.iter_mut().for_each(|attempt| attempt.is_over |= replica.lead.moving.is_none());
         if let Some(moving) = &mut replica.lead.moving
             && self.others.get(&moving.to).is_none_or(|it| it.is_silent || it.standing.hangs)
         {
             moving.until = moving.until.min(now);
+        }
+        for (node, _) in self.others.iter().filter(|(_, it)| it.standing.hangs || it.room.is_full()) {
+            replica.lead.doubt(node);
         }
         steering.successor.take_if(|successor| Some(successor.node) != better);
         if let Some(Successor { node, position, .. }) = steering.successor.take_if(|it| it.at <= now)
@@ -331,6 +355,9 @@ impl Replicated {
             && steering.told.replace((term, link, distance)) != Some((term, link, distance))
         {
             self.send(leader, &Message::Distance(distance));
+        }
+        if let Some(attempt) = elected {
+            self.granted(attempt.asker, Grant::Moved(term));
         }
         let replica = if let Phase::Keeping(replica, _) = &self.phase { Some(replica) } else { None };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
@@ -376,7 +403,10 @@ impl Replicated {
         if answering().count() < needed(replica) {
             return fit().min().map(|(_, node)| node);
         }
-        let fit = || fit().filter(|(_, node)| members.aim.contains(&(*node, true)));
+        // A follower takes no BASE before it has heard which snapshots its leader has, and a full one takes no others.
+        let snapshots = &self.trimming.snapshots;
+        let is_able = |node: &EntityId| snapshots.has_heard(node) || snapshots.own().is_none();
+        let fit = || fit().filter(|(_, node)| members.aim.contains(&(*node, true)) && is_able(node));
         // One that has trimmed what this copy cannot give lets the follower begin behind that.
         let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
         if let Some(position) = heard.clone().filter_map(|(_, it)| it.feed.starved_in(replica.term())).min() {
@@ -391,6 +421,12 @@ impl Replicated {
         let keeping_up = || fit().filter(|(_, node)| keeps_up(node)).min().map(|(_, node)| node);
         if heard.clone().any(|(_, it)| it.feed.waits_in_vain(now, replica)) {
             return keeping_up();
+        }
+        if snapshots.own().is_none()
+            && heard.clone().any(|(_, it)| it.feed.is_behind || it.room.is_full())
+            && let Some((_, node)) = fit().filter(|(_, it)| keeps_up(it) && snapshots.has_heard(it)).min()
+        {
+            return Some(node);
         }
         if is_chosen {
             return None;
