@@ -2,9 +2,9 @@
 
 use net_sdk::channel::{Cursor, Item};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, WATCH};
 use super::events::{CHANNEL, MANY, come, open, publish};
-use super::tally::Kind;
+use super::walks::grows_beyond_backup;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -88,12 +88,7 @@ pub(super) fn dead_letter(crew: &mut Crew) -> Outcome {
 /// A machine is put back to when it voted alone, and is nearest to the subscriber. That gets the events of the side with more voters.
 pub(super) fn outnumbered(crew: &mut Crew) -> Outcome {
     crew.keep = crew.case([ALL, KEEP]);
-    crew.open_as(&[1], &|log| log.replicas(1))?;
-    crew.appends(1, Kind::Plain, 0)?;
-    crew.closes(1)?;
-    crew.copies(RECORDS, 1, DESK);
-    crew.open(&VOTERS)?;
-    crew.names(&VOTERS)?;
+    grows_beyond_backup(crew)?;
     crew.elects(2)?;
     let greater = open(crew, 2, MANY)?;
     publish(crew, 2, &greater, 0..3)?;

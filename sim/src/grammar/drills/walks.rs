@@ -177,17 +177,22 @@ pub(super) fn founders(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-/// A machine is put back to when it voted alone. Each side has some terms and records of its own, and both rest when they meet: no new
-/// record shows that they differ.
-pub(super) fn fork(crew: &mut Crew) -> Outcome {
-    crew.keep = crew.case([KEEP, ALL]);
+/// The desk gets a backup of member 1, which votes alone and has one record. Then three vote.
+pub(super) fn grows_beyond_backup(crew: &mut Crew) -> Outcome {
     crew.open_as(&[1], &|log| log.replicas(1))?;
     crew.appends(1, Kind::Plain, 0)?;
     crew.closes(1)?;
     crew.copies(RECORDS, 1, DESK);
-    let common = crew.records.clone();
     crew.open(&VOTERS)?;
-    crew.names(&VOTERS)?;
+    crew.names(&VOTERS)
+}
+
+/// A machine is put back to when it voted alone. Each side has some terms and records of its own, and both rest when they meet: no new
+/// record shows that they differ.
+pub(super) fn fork(crew: &mut Crew) -> Outcome {
+    crew.keep = crew.case([KEEP, ALL]);
+    grows_beyond_backup(crew)?;
+    let common = crew.records.clone();
     for turn in 0..crew.rng.range(2, 6) {
         crew.elects(2 + turn as u32 % 2)?;
     }
