@@ -53,7 +53,13 @@ pub(crate) struct Head<'a> {
     bytes: &'a [u8],
 }
 
-impl Head<'_> {
+impl<'a> Head<'a> {
+    fn of(bytes: &'a [u8]) -> Option<Self> {
+        let mut r = Reader::new(bytes.get(1..)?);
+        let (log, copy, term) = (r.u64("log").ok()?, r.u64("copy").ok()?, r.u64("term").ok()?);
+        (log.min(copy) > u32::MAX.into() && term > 0).then_some(Self { log, copy, term, bytes })
+    }
+
     /// Only a leader sends one.
     pub const fn is_batch(&self) -> bool {
         self.bytes[0] == 1
@@ -65,14 +71,16 @@ impl Head<'_> {
     }
 }
 
-fn heads_in(part: &[u8]) -> impl Iterator<Item = Head<'_>> {
-    let is_head = |(_, it): &(usize, &[u8])| matches!(it, [1 | 2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]);
-    let heads = part.windows(RAFT_HEAD).enumerate().filter(is_head).filter_map(|(start, it)| {
-        let mut r = Reader::new(&it[1..]);
-        let (log, copy, term) = (r.u64("log").ok()?, r.u64("copy").ok()?, r.u64("term").ok()?);
-        Some(Head { log, copy, term, bytes: &part[start..] })
-    });
-    heads.filter(|it| it.log.min(it.copy) > u32::MAX.into() && it.term > 0)
+fn heads_in(part: &[u8]) -> Vec<Head<'_>> {
+    let (mut heads, mut start) = (Vec::new(), 0);
+    while let Some(it) = part.get(start..start + RAFT_HEAD) {
+        if let [1 | 2 | 4 | 5, .., 0, 0, 0, 0, 0, 0] = it {
+            heads.extend(Head::of(&part[start..]));
+        }
+        // Each byte of a run comes by here. One that is not 0 is among the last six of no head.
+        start += if it[RAFT_HEAD - 1] == 0 { 1 } else { 6 };
+    }
+    heads
 }
 
 /// What frames have behind their type: numbers (n), so many bytes (1 to 8), or a length and what a stream carries (b). Those of
@@ -197,6 +205,16 @@ mod tests {
         w.varint(0).unwrap();
         w.bytes(held).unwrap();
         w.written().to_vec()
+    }
+
+    #[test]
+    fn a_head_is_found_wherever_it_begins() {
+        let head = [&[5][..], &[9; 16], &3_u64.to_le_bytes()].concat();
+        for (before, filler) in (0..2 * RAFT_HEAD).flat_map(|before| [(before, 0), (before, 7)]) {
+            let part = [&vec![filler; before][..], &head, &head].concat();
+            let found = heads_in(&part).into_iter().map(|it| (part.len() - it.bytes.len(), it.term));
+            assert_eq!(Vec::from_iter(found), [(before, 3), (before + RAFT_HEAD, 3)]);
+        }
     }
 
     #[test]

@@ -34,6 +34,14 @@ impl Commit {
         Some((Self { offset, end, content }, next))
     }
 
+    /// Whether the one at this offset has such a mark. It does not look at the records.
+    fn has_mark(file: &[u8], offset: usize, key: &[u8]) -> bool {
+        let mut r = Reader::new(file.get(offset + HEADER..).unwrap_or_default());
+        let count = r.varint("marks").unwrap_or(0);
+        let mut field = || r.bytes(file.len(), "mark").ok();
+        (0..count).map_while(|_| field().zip(field())).any(|(it, _)| it == key)
+    }
+
     /// The last position that its summary counts to the copy.
     fn last(&self) -> Option<u64> {
         Reader::new(self.content.marks.get(SUMMARY)?.get(24..)?).u64("last").ok()
@@ -78,8 +86,18 @@ pub(super) fn commits(file: &[u8]) -> Vec<Commit> {
 
 /// The same from the last one on, with those behind one whose content is damaged.
 pub(super) fn backwards(file: &[u8]) -> impl Iterator<Item = Commit> {
-    let offsets = std::iter::successors(Some(0), |offset| Some(Commit::header(file, *offset)?.2));
-    Vec::from_iter(offsets).into_iter().rev().filter_map(|offset| Some(Commit::at(file, offset)?.0))
+    offsets(file).rev().filter_map(|offset| Some(Commit::at(file, offset)?.0))
+}
+
+/// Those of them that have this mark. Few do, and it takes long to decode the others.
+pub(super) fn with_mark(file: &[u8], key: &'static [u8]) -> impl Iterator<Item = Commit> {
+    let marked = offsets(file).rev().filter(move |offset| Commit::has_mark(file, *offset, key));
+    marked.filter_map(|offset| Some(Commit::at(file, offset)?.0))
+}
+
+fn offsets(file: &[u8]) -> impl DoubleEndedIterator<Item = usize> {
+    Vec::from_iter(std::iter::successors(Some(0), |offset| Some(Commit::header(file, *offset)?.2)))
+        .into_iter()
 }
 
 /// The record that a copy would have at this position, if the power failed now.

@@ -8,7 +8,7 @@ use std::ops::Range;
 use net_proto::bus::mesh::Image;
 use net_proto::codec::Reader;
 
-use super::commits::{Commit, HEADER, backwards, commits, most, oldest};
+use super::commits::{Commit, HEADER, commits, most, oldest};
 use super::kept::{Mark, numbers, remembers};
 use super::stacked::{BUS, CHANNEL};
 use super::truth::{Phase, Truth};
@@ -180,15 +180,15 @@ pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
 
 /// The term and the vote that this copy would have, if the power failed now.
 pub(super) fn last_vote(disk: &Disk, copy: u64) -> Option<(u64, u64)> {
-    let of = |commit: Commit| Mark::of(&commit).filter(|it| it.copy == copy).map(|it| (it.term, it.vote));
-    disk.find_synced(|name, file| name.starts_with('0').then(|| backwards(file).find_map(of)).flatten())
+    let newest = |file: &[u8]| Mark::all(file).find(|it| it.copy == copy).map(|it| (it.term, it.vote));
+    disk.find_synced(|name, file| name.starts_with('0').then(|| newest(file)).flatten())
 }
 
 /// The term of the record that a copy would have at this position, if the power failed now and left it in `term`. `copy` is a follower;
 /// `None` is whichever has stood in that term.
 pub(super) fn term_at(disk: &Disk, copy: Option<u64>, term: u64, position: u64) -> Option<u64> {
-    let newest = |file: &[u8]| backwards(file).find_map(|commit| Mark::of(&commit));
-    let mark = disk.find_synced(|name, file| name.starts_with('0').then(|| newest(file)).flatten())?;
+    let mark =
+        disk.find_synced(|name, file| name.starts_with('0').then(|| Mark::all(file).next()).flatten())?;
     if mark.term != term || mark.copy != copy.unwrap_or(mark.vote) || position <= mark.ends[0].1 {
         return None;
     }

@@ -7,7 +7,7 @@ use net_proto::identity::EntityId;
 use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 
-use super::commits::{Commit, backwards, commits};
+use super::commits::{Commit, backwards, commits, with_mark};
 use crate::disk::Disk;
 use crate::grammar::work::Verdict;
 
@@ -34,6 +34,11 @@ pub(super) struct Mark {
 impl Mark {
     pub fn of(commit: &Commit) -> Option<Self> {
         Self::read(&mut Reader::new(commit.content.marks.get(REPLICA)?)).ok()
+    }
+
+    /// Those in a file, from the last one on.
+    pub fn all(file: &[u8]) -> impl Iterator<Item = Self> {
+        with_mark(file, REPLICA).filter_map(|commit| Self::of(&commit))
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -113,7 +118,7 @@ pub(super) fn was_ready(disk: &Disk, node: EntityId, term: u64) -> bool {
         mark.term > term
             || mark.last.0 == term && own.is_some_and(|it| it.is_heir || aim.contains(&(node, true)))
     };
-    let has = |file: &[u8]| backwards(file).filter_map(|commit| Mark::of(&commit)).any(is_ready);
+    let has = |file: &[u8]| Mark::all(file).any(is_ready);
     disk.find_synced(|name, file| (name.starts_with('0') && has(file)).then_some(())).is_some()
 }
 
