@@ -392,6 +392,8 @@ pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
     let earlier = backup(&all, 0);
     all.open(1..3, |log| log.voters([id(0)]).keep(keep));
     members(&mut all, 1, &[0, 1, 2]);
+    // Both have all records, so the first one is elected.
+    all.run_for(secs(1));
     all.crash(0);
     write(&mut all, 1, 100);
     assert_eq!(all.status(2).leader, Some(id(1)));

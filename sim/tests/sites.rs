@@ -255,6 +255,8 @@ fn a_member_is_late_while_it_catches_up_after_a_cut_and_who_begins_then_gets_no_
     site.cut();
     site.all.run_for(secs(4));
     assert!(site.is_late("chan:plant"));
+    // Else the answer to its question waits for long in the queue of the link, and it asks again for as much more.
+    [1, 2].into_iter().for_each(|host| site.all.world.set_links(0, host, &LinkConfig::delay(20 * MS)));
     let (mesh, sent) = (site.all.node(0), site.sent.get());
     let first: u32 = site.all.on(0, async move {
         let mut items = mesh.subscribe("plant").await.expect("it subscribes");

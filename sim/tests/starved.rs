@@ -134,7 +134,7 @@ fn a_record_is_sent_again_if_its_leader_had_no_room_for_all_messages() {
     let position = all.on(0, async move {
         // Each call sends a message, and 1,024 can wait.
         for _ in 0..1_500 {
-            assert!(rt::timeout(MS, log.prefer(id(1))).await.is_err(), "the leader stands still");
+            assert!(rt::timeout(MS, log.elect(id(1))).await.is_err(), "the leader stands still");
         }
         log.append("two").expect("room").await.expect("it is committed")
     });

@@ -28,7 +28,7 @@ use net_proto::identity::EntityId;
 use net_proto::replica::{Grant, Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
 use net_shell::hub::Notice;
-use net_shell::log::{Group, LogError, Replicating};
+use net_shell::log::{Group, LogError, Replicating, Wishing};
 
 use crate::log::settings::Settings;
 use crate::log::shelf::{Ask, Shelf};
@@ -714,10 +714,16 @@ impl ReplicatedLog {
         };
         // That it seems so already proves nothing: this copy may lag, or its leader have been replaced.
         if is_aim(&self.status()) {
-            self.group.wish(self.group.new_call()?, Wish::Voters(voters.clone()));
             self.barrier().await?;
         }
-        self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
+        let call = || self.group.wishing(Wish::Voters(voters.clone()));
+        self.until_granted(&call()?, is_aim).await?;
+        // It may have been so before, and the leader not have taken the wish.
+        self.fence().await?;
+        let again = call()?;
+        if is_aim(&self.status()) {
+            again.say();
+        }
         let is_done =
             |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote && !it.has_lost_vote);
         let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
@@ -781,16 +787,18 @@ impl ReplicatedLog {
     /// future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         let is_unable = |status: &Status| status.voters().all(|voter| voter != node);
+        // A hand-over needs no fence, and may be what lets the log write again.
+        let mut is_fenced = false;
         loop {
-            match self.until_granted(Wish::Leader(node), is_unable).await? {
+            let call = self.group.wishing(Wish::Leader(node))?;
+            match self.until_granted(&call, is_unable).await? {
                 Some(Grant::Moved(term)) => {
                     return self.until(|now| now.term >= term && now.leader.is_some()).await.map(drop);
                 }
-                Some(Grant::Taken(term)) => {
-                    self.barrier().await?;
-                    if self.status().term == term {
-                        return Ok(());
-                    }
+                Some(Grant::Taken(term)) if is_fenced && self.lasts(term).await? => return Ok(()),
+                Some(Grant::Taken(_)) => {
+                    self.fence().await?;
+                    is_fenced = true;
                 }
                 // A copy that catches up passes through old lists.
                 None if is_unable(&self.agreed(|_| true).await?) => {
@@ -805,24 +813,39 @@ impl ReplicatedLog {
     /// also after restarts, until that node is to lose its vote: by [`Self::members`], or as it steps aside.
     ///
     /// `Ok`: that is committed, and the lead moves within seconds; after up to three minutes if that node was preferred already, and the leader has
-    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority. If the future is dropped, it may
-    /// still come about. Calls that are under way together have no order.
+    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority, or this node's disk is full or hangs.
+    /// If the future is dropped, it may still come about. Calls that are under way together have no order.
     pub async fn prefer(&self, node: impl Into<Option<EntityId>>) -> Result<(), LogError> {
         let node = node.into();
         let unable = |status: &Status| {
             node.filter(|node| !status.members.iter().any(|it| it.node == *node && it.is_to_vote))
         };
+        self.fence().await?;
         loop {
-            let grant = self.until_granted(Wish::Prefer(node), |now| unable(now).is_some()).await?;
-            let status = self.agreed(|_| true).await?;
-            if let Some(node) = unable(&status) {
-                return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
-            }
-            // Else a new leader may have taken it back.
-            if grant == Some(Grant::Taken(status.term)) {
-                return Ok(());
+            let call = self.group.wishing(Wish::Prefer(node))?;
+            match self.until_granted(&call, |now| unable(now).is_some()).await? {
+                Some(Grant::Taken(term)) if self.lasts(term).await? => return Ok(()),
+                Some(_) => {}
+                None => {
+                    if let Some(node) = unable(&self.agreed(|_| true).await?) {
+                        return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
+                    }
+                }
             }
         }
+    }
+
+    /// Comes before a wish for what may be so already, which leaves no record. Once the leader has taken that, it takes none from a member
+    /// that lacks this barrier: so none that was given up before.
+    async fn fence(&self) -> Result<(), LogError> {
+        if net_proto::planted!(WishUnfenced) { Ok(()) } else { self.barrier().await.map(drop) }
+    }
+
+    /// Whether a further record is committed in this term. Else its leader may have been replaced before it granted a wish, or the next one
+    /// have taken that back.
+    async fn lasts(&self, term: u64) -> Result<bool, LogError> {
+        self.barrier().await?;
+        Ok(self.status().term == term)
     }
 
     /// A status of which this holds, once its list of members is committed. That is the newest list, which another leader may take back,
@@ -844,13 +867,12 @@ impl ReplicatedLog {
     /// Says a wish until a leader has granted it; `None` if the status is so first. That a status shows it done proves nothing: this copy may lag.
     async fn until_granted(
         &self,
-        wish: Wish,
+        call: &Wishing<'_>,
         is: impl Fn(&Status) -> bool,
     ) -> Result<Option<Grant>, LogError> {
-        let call = self.group.new_call()?;
         loop {
-            self.group.wish(call, wish.clone());
-            if let Ok(grant) = rt::first(self.group.granted(call, &is), pause(&self.mesh, AGAIN)).await {
+            call.say();
+            if let Ok(grant) = rt::first(call.granted(&is), pause(&self.mesh, AGAIN)).await {
                 return grant;
             }
         }

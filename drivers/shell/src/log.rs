@@ -29,7 +29,7 @@ use crate::wait::{Place, Waiters, Wakers};
 
 pub use once::AppendName;
 use replicated::Desk;
-pub use replicated::{Group, Replicating};
+pub use replicated::{Group, Replicating, Wishing};
 
 const NAME: &str = "net log";
 /// Bytes of durable records that a log on disk keeps in memory for readers.

@@ -240,6 +240,11 @@ bugs! {
     OwnDiskTrusted: "a leader counts on its own disk when it takes the vote of another member",
     CaughtUpOnce: "a leader counts on a voter that had caught up, and has said since that it cannot write",
     GrantUntold: "a member is not told that its wish was granted, and says it again over a later one",
+    OverEarly: "a leader gives up as soon as its successor has a later term, before that can call for votes",
+    WishUnfenced: "no barrier comes before a wish for what is so already, and one that was given up earlier can still undo it",
+    NoHeir: "a voter that is to go, and is still needed, gets no vote back when it has lost its files",
+    JamUntaught: "a leader that can commit nothing does not learn from full voters what is committed",
+    NoteOutlasts: "the note of a member that hands out no jobs any more still counts, so those that are done come again",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",
     LineageUntold: "copies compare only the terms of their records, not who has written them",

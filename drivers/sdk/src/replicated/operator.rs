@@ -77,7 +77,7 @@ impl Peer {
 ///
 /// Each method is a [`Call`], with the time limit and the errors of calls; a [`Status`] is how the log stands at that node afterwards. The node
 /// refuses if it does not have the log open, to be read while it has nothing of it yet, and if this one may not [`Host`](Right::Host) its name. What was begun may go on after the
-/// time is over.
+/// time is over; and an order that the network has held back for so long begins when it arrives, also after a later one.
 #[derive(Clone, Debug)]
 pub struct RemoteLog {
     peer: Peer,

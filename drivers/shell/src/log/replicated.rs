@@ -2,22 +2,22 @@
 
 mod gathering;
 mod task;
+mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::future::{Future, poll_fn};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
-use std::{fmt, mem};
 
 use net_proto::bus::ProducerId;
 use net_proto::identity::EntityId;
 use net_proto::log::{MAX_WAITING, Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::{
-    Grant, Keeping, NAMED, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts,
-    Wish,
+    Keeping, NAMED, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts,
 };
 use net_proto::time::{Duration, Instant};
 
@@ -27,13 +27,13 @@ use crate::bell::{Bell, lock};
 use crate::hub::Planes;
 use crate::runtime::Runtime;
 use task::Task;
+use wishes::Wishes;
+pub use wishes::Wishing;
 
 /// So many appends with a condition or a name may wait. Each is a run of its own, which takes some 128 bytes however small its records are.
 const CONDITIONS: usize = MAX_WAITING / 128;
 /// Appends of [callers](Log::for_caller) are taken beyond the limit of the others while those have fewer bytes than this.
 const FOR_CALLERS: usize = MAX_WAITING / 4;
-/// Of so many calls it remembers that their wishes were granted. An older one that still waits says its wish again.
-const GRANTS: usize = 64;
 
 /// Which replicated log is opened, and how.
 #[derive(Clone, Debug)]
@@ -118,10 +118,7 @@ pub(super) struct Desk {
     wanted: Option<BTreeSet<EntityId>>,
     /// Who has opened it, and who of them has no copy.
     shown: Option<[BTreeSet<EntityId>; 2]>,
-    /// Each with the number of its call. The last such number, and the newest ones that were granted.
-    wishes: Vec<(u64, Wish)>,
-    calls: u64,
-    granted: BTreeMap<u64, Grant>,
+    wishes: Wishes,
     /// Whether its trial is over, if that is news.
     stays: bool,
     /// The number of the log that is to be given up.
@@ -210,15 +207,6 @@ impl Desk {
         cut(self.outbox.take().map(|batch| batch.finish()), &mut self.conditions)
     }
 
-    fn grant(&mut self, call: u64, grant: Grant) {
-        if call <= self.calls {
-            self.granted.entry(call).or_insert(grant);
-        }
-        if self.granted.len() > GRANTS {
-            self.granted.pop_first();
-        }
-    }
-
     fn settle(&mut self, run: Run, outcome: Outcome) {
         let end = run.seq + u64::from(run.len()) - 1;
         for (seq, result) in self.outcomes.range_mut(run.seq..=end) {
@@ -294,34 +282,6 @@ impl Group {
     /// This node stays, and may be given a vote.
     pub fn end_trial(&self) {
         self.tell(|desk| desk.stays = true);
-    }
-
-    /// The number for a new [wish](Self::wish) and its repetitions. Fails once the log is being closed.
-    pub fn new_call(&self) -> Result<u64, LogError> {
-        self.ask(|desk| {
-            desk.calls += 1;
-            desk.calls
-        })
-    }
-
-    /// Asks the leader for something, once; not if it [has been granted](Self::granted).
-    pub fn wish(&self, call: u64, wish: Wish) {
-        self.tell(|desk| {
-            if !desk.granted.contains_key(&call) {
-                desk.wishes.retain(|(_, other)| mem::discriminant(other) != mem::discriminant(&wish));
-                desk.wishes.push((call, wish));
-            }
-        });
-    }
-
-    /// Waits for the answer to the wish of this call; `None` if the status is so first. Fails when the log has ended. Dropping the future has no effect.
-    pub async fn granted(&self, call: u64, is: impl Fn(&Status) -> bool) -> Result<Option<Grant>, LogError> {
-        self.when(
-            move |_, desk| {
-                if is(&desk.status) { Some(None) } else { desk.granted.get(&call).copied().map(Some) }
-            },
-        )
-        .await
     }
 
     /// Has this copy go on alone as a new log, if it is of the log with this number and has no leader. The status shows whether it does.
@@ -601,9 +561,7 @@ impl Log {
             since: runtime.now(),
             wanted: None,
             shown: None,
-            wishes: Vec::new(),
-            calls: 0,
-            granted: BTreeMap::new(),
+            wishes: Wishes::default(),
             stays: false,
             recovery: None,
             asked: 0,

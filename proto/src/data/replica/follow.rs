@@ -22,10 +22,14 @@ impl Replica {
         if term < self.kept.term {
             // Who leads or stands in a term that is over has to hear that; it would never win against who has a later one.
             // A leader has told its followers, who would take this for the end of its own lead.
-            let leads = matches!(say, Say::Batch { .. } | Say::Base { .. } | Say::Check { .. } | Say::Lead);
+            let leads =
+                matches!(say, Say::Batch { .. } | Say::Base { .. } | Say::Check { .. } | Say::Lead { .. });
             if (leads || matches!(say, Say::Vote { .. })) && !self.lead.progress.contains_key(&from) {
                 self.say(from, Say::Over, out);
             }
+            return;
+        }
+        if term == self.kept.term + 1 && say == Say::Over && self.lead.stays_for(from) {
             return;
         }
         if term > self.kept.term {
@@ -44,7 +48,7 @@ impl Replica {
                     self.leader = None;
                 }
             }
-            Say::Lead => {
+            Say::Lead { .. } => {
                 if !self.is_leader() && self.is_voter(self.kept.replica) {
                     // Its last ACK once more: the leader hears nothing else before the vote is written.
                     if self.acked > 0 {
@@ -88,7 +92,7 @@ impl Replica {
     }
 
     /// A later term began.
-    fn adopt(&mut self, term: u64, out: &mut Vec<Out>) {
+    pub(super) fn adopt(&mut self, term: u64, out: &mut Vec<Out>) {
         (self.kept.term, self.kept.vote, self.kept.leader, self.is_changed) = (term, 0, 0, true);
         (self.acked, self.owes_ack, self.owes_grant, self.votes) = (0, false, None, None);
         self.matched = if planted!(MatchedStays) { self.matched } else { 0 };

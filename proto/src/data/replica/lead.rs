@@ -46,12 +46,28 @@ impl Lead {
         self.progress.get(node).is_some_and(|progress| progress.flow == Flow::Read && progress.next == from)
     }
 
-    /// This node cannot write just now. If it had caught up, it has to again: a step may have waited for long since.
-    pub fn doubt(&mut self, node: &EntityId) {
-        let caught_up = self.progress.get_mut(node).filter(|it| it.rounds.present.is_none());
-        if let Some(progress) = caught_up.filter(|_| !planted!(CaughtUpOnce)) {
+    /// Whether a node would take the next record: else it does not count, though it may lack none. One that had caught up has to again, as
+    /// a step may have waited for long since. The answer is whether that is news.
+    pub fn relies_on(&mut self, node: &EntityId, takes_records: bool) -> bool {
+        let is_news = |it: &&mut Progress| it.takes_records != takes_records && !planted!(CaughtUpOnce);
+        let Some(progress) = self.progress.get_mut(node).filter(is_news) else { return false };
+        progress.takes_records = takes_records;
+        if !takes_records && progress.rounds.present.is_none() {
             progress.rounds = Rounds::default();
         }
+        true
+    }
+
+    /// This node says that the term is over. Whether it is the successor, which has had LEAD: it still writes its vote, and the others would
+    /// elect somebody else if they heard now that nobody leads.
+    pub fn stays_for(&mut self, node: EntityId) -> bool {
+        let moving = self.moving.as_mut().filter(|it| it.to == node && it.stage != Stage::CatchesUp);
+        moving.filter(|_| !planted!(OverEarly)).map(|it| it.has_ended_term = true).is_some()
+    }
+
+    /// Whether a successor has answered LEAD.
+    pub fn is_succeeded(&self) -> bool {
+        self.moving.as_ref().is_some_and(|it| it.stage == Stage::Stands)
     }
 
     /// Waits for nothing from a node whose next record is at or before the base: it is due a BASE. Whether that is so.
@@ -70,6 +86,8 @@ pub(super) struct Moving {
     pub to: EntityId,
     /// If it does not lead by then, this one goes on.
     pub until: Instant,
+    /// Unless it has said that this term is over.
+    pub has_ended_term: bool,
     stage: Stage,
 }
 
@@ -97,6 +115,8 @@ pub(super) struct Progress {
     /// What it was told to be committed.
     told: u64,
     pub flow: Flow,
+    /// See [`Lead::relies_on`].
+    takes_records: bool,
     rounds: Rounds,
 }
 
@@ -227,8 +247,12 @@ impl Replica {
         if to == self.me || !self.hears(&to) || !votes {
             return Err(Refused::NotAble);
         }
-        self.lead.moving =
-            Some(Moving { to, until: now + self.pace.hand_over(tries), stage: Stage::CatchesUp });
+        self.lead.moving = Some(Moving {
+            to,
+            until: now + self.pace.hand_over(tries),
+            has_ended_term: false,
+            stage: Stage::CatchesUp,
+        });
         self.settle(now, out);
         Ok(())
     }
@@ -321,6 +345,7 @@ impl Replica {
             next,
             told: 0,
             flow: Flow::Ask,
+            takes_records: true,
             rounds: Rounds::default(),
         };
         Some(progress.entry(node).or_insert(new))
@@ -481,10 +506,10 @@ impl Replica {
         let (members, listed, ends) = (self.members(), self.listed(), (self.committed, self.last().position));
         if !members.has_all_voters() || members.voters().any(|it| !members.aim.contains(&(it.node, true))) {
             for (node, it) in &mut self.lead.progress {
-                if self.peers.get(node) == Some(&true) {
-                    it.rounds.go_on(now, &self.pace, listed, it.matched, ends);
-                } else {
+                if self.peers.get(node) != Some(&true) {
                     it.rounds = Rounds::default();
+                } else if it.takes_records {
+                    it.rounds.go_on(now, &self.pace, listed, it.matched, ends);
                 }
             }
         }
@@ -498,8 +523,9 @@ impl Replica {
         let wanted = |node: &EntityId| aim.iter().find(|(other, _)| other == node).map(|(_, votes)| *votes);
         let mut next = list.clone();
         // Whoever comes learns first. Records may wait for a voter, so it becomes one only when it has caught up.
-        let has_caught_up =
-            |node: &EntityId| progress(node).is_some_and(|now| now.rounds.are_over(self.listed()));
+        let has_caught_up = |node: &EntityId| {
+            progress(node).is_some_and(|now| now.takes_records && now.rounds.are_over(self.listed()))
+        };
         // Others commit without the leader's disk, which may hang.
         let has_list = self.durable >= self.listed() || planted!(OwnDiskTrusted);
         let is_there = |node: &EntityId| {
@@ -537,7 +563,7 @@ impl Replica {
         if let Some(index) = list.iter().position(|member| self.is_gone(member)) {
             let Member { node, votes, is_heir, .. } = next.remove(index);
             // Its vote is still needed, and the aim does not say so.
-            if (votes || is_heir) && !is_complete && wanted(&node) != Some(true) {
+            if (votes || is_heir) && !is_complete && wanted(&node) != Some(true) && !planted!(NoHeir) {
                 next.push(Member { node, replica: progress(&node)?.replica, votes: false, is_heir: true });
             }
         } else if let Some((node, replica)) = new {
@@ -575,7 +601,7 @@ impl Replica {
             // It stands as soon as it hears that, so the time must not end before its answer can be here.
             (moving.stage, moving.until) = (Stage::Told, moving.until.max(now + self.pace.patience()));
             let to = moving.to;
-            self.say(to, Say::Lead, out);
+            self.say(to, Say::Lead { is_asked: false }, out);
         }
     }
 

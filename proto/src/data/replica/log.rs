@@ -695,8 +695,11 @@ impl Replicated {
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {
+                let leads = matches!(&self.phase, Phase::Keeping(replica, _) if replica.is_leader());
                 match frame.say {
                     Say::Batch { committed, .. } => other.committed = committed,
+                    // One that leads already may have taken a later wish.
+                    Say::Lead { is_asked: true } if !leads => self.steering.stays_in(frame.term + 1),
                     _ if frame.term != other.feed.term => {}
                     Say::Ack { durable } => other.feed.sent.retain(|(end, _)| *end > durable),
                     Say::Fork { .. } => other.feed.sent.clear(),
@@ -811,8 +814,11 @@ impl Replicated {
                     {
                         *visible = self.disk.visible_at(at.position);
                     }
+                    // Nor why it hands over.
+                    if let Say::Lead { is_asked } = &mut frame.say {
+                        *is_asked = self.steering.is_asked(to);
+                    }
                     match (self.others.get_mut(&to), &frame.say) {
-                        (Some(_), Say::Lead) => self.before_lead(to),
                         (Some(other), Say::Ack { .. }) => other.fits = true,
                         (Some(other), Say::Fork { .. }) => other.fits = false,
                         (Some(other), Say::Base { .. }) => {
@@ -947,6 +953,7 @@ impl Replicated {
             self.lead(now);
             self.watch_reads(now);
             self.steer(now);
+            self.report_takers(now);
             moved |= !self.out.is_empty();
             self.carry_out();
             if !(self.feed(now) || self.disk.weigh(now)? || moved || self.disk.files.has_event()) {

@@ -435,10 +435,11 @@ impl Replica {
         if self.is_leader() {
             if self.is_hung(now) {
                 self.stop(out);
-            } else if self.lead.moving.as_ref().is_some_and(|moving| moving.until <= now)
-                && !planted!(HandOverStays)
+            } else if let Some(moving) =
+                self.lead.moving.take_if(|it| it.until <= now && !planted!(HandOverStays))
+                && moving.has_ended_term
             {
-                self.lead.moving = None;
+                self.adopt(self.kept.term + 1, out);
             }
         } else if self.wake.is_some_and(|wake| wake <= now) {
             self.wake = None;

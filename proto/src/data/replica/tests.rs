@@ -90,7 +90,7 @@ fn told(replica: &Replica, to: usize, out: Vec<Out>) -> String {
             Say::Fork { .. } => " FORK",
             Say::Vote { .. } => " VOTE",
             Say::Grant { .. } => " GRANT",
-            Say::Lead => " LEAD",
+            Say::Lead { .. } => " LEAD",
             Say::Base { .. } => " BASE",
             Say::Over => " OVER",
             Say::Read { .. } => " READ",
@@ -130,7 +130,12 @@ fn the_table_holds() {
         (2, 0, vote(false, place(1, 9)), ["follower", "asking", "candidate", "leader BATCH"]),
         (2, 0, asked, ["follower", "candidate VOTE", "candidate", "leader"]),
         (2, 0, granted, ["follower", "asking", "leader BATCH", "leader"]),
-        (1, 0, Say::Lead, ["candidate ACK VOTE", "candidate VOTE", "candidate VOTE", "leader"]),
+        (
+            1,
+            0,
+            Say::Lead { is_asked: false },
+            ["candidate ACK VOTE", "candidate VOTE", "candidate VOTE", "leader"],
+        ),
         (1, 0, Say::Read { number: 9 }, ["follower OVER", "asking OVER", "candidate OVER", "leader"]),
         (1, 0, Say::Check { round: 1 }, ["follower ECHO", "asking ECHO", "candidate ECHO", "leader"]),
         (1, -1, Say::Check { round: 1 }, ["follower OVER", "asking OVER", "candidate OVER", "leader"]),
@@ -415,9 +420,25 @@ fn a_successor_that_catches_up_at_the_last_moment_has_a_round_to_answer() {
 }
 
 #[test]
+fn a_leader_gives_way_to_the_term_of_its_successor_only_when_the_hand_over_ends() {
+    for (from, has_all, stays) in [(1, true, true), (1, false, false), (2, true, false)] {
+        let [.., mut leader] = states();
+        let (term, durable) = (leader.term(), leader.last().position - u64::from(!has_all));
+        leader.hand_over(NOW, NODES[1], &mut Vec::new()).expect("it votes");
+        hear(&mut leader, 1, 0, Say::Ack { durable });
+        hear(&mut leader, from, 1, Say::Over);
+        assert_eq!(leader.is_leader(), stays);
+        if stays {
+            time(&mut leader);
+        }
+        assert_eq!((leader.is_leader(), leader.term()), (false, term + 1));
+    }
+}
+
+#[test]
 fn who_is_handed_the_lead_has_a_round_to_win() {
     let [mut follower, ..] = states();
-    hear(&mut follower, 1, 0, Say::Lead);
+    hear(&mut follower, 1, 0, Say::Lead { is_asked: false });
     assert_eq!(follower.poll_timeout().map(|(due, _)| due.since(NOW).as_millis()), Some(450));
 }
 

@@ -81,7 +81,10 @@ pub enum Say {
         is_asking: bool,
     },
     /// The leader, to the member that is to follow it: stand now.
-    Lead,
+    Lead {
+        /// Somebody has asked for that member, so it keeps the lead of the next term, whoever is nearer or preferred.
+        is_asked: bool,
+    },
     /// The leader: what you lack is gone here. Begin anew behind this place.
     Base {
         /// The place.
@@ -147,7 +150,7 @@ impl Wire for Frame {
             }
             VOTE => Say::Vote { is_asking: flag(r)?, last: Place::read(r)? },
             GRANT => Say::Grant { is_asking: flag(r)? },
-            LEAD => Say::Lead,
+            LEAD => Say::Lead { is_asked: flag(r)? },
             BASE => Say::Base {
                 at: Place::read(r)?,
                 visible: number(r, "visible")?,
@@ -171,7 +174,7 @@ impl Wire for Frame {
             Say::Fork { .. } => FORK,
             Say::Vote { .. } => VOTE,
             Say::Grant { .. } => GRANT,
-            Say::Lead => LEAD,
+            Say::Lead { .. } => LEAD,
             Say::Base { .. } => BASE,
             Say::Over => OVER,
             Say::Read { .. } => READ,
@@ -198,8 +201,8 @@ impl Wire for Frame {
                 w.u8(u8::from(*is_asking))?;
                 last.write(w)
             }
-            Say::Grant { is_asking } => w.u8(u8::from(*is_asking)),
-            Say::Lead | Say::Over => Ok(()),
+            Say::Grant { is_asking: flag } | Say::Lead { is_asked: flag } => w.u8(u8::from(*flag)),
+            Say::Over => Ok(()),
             Say::Read { number } => w.u64(*number),
             Say::Check { round } | Say::Echo { round } => w.u64(*round),
             Say::Index { number, position } => w.u64(*number).and_then(|()| w.u64(*position)),
@@ -291,7 +294,7 @@ pub fn frame_samples() -> Vec<(&'static str, Frame)> {
         Say::Fork { ends: [Place::default(), place].into() },
         Say::Vote { is_asking: true, last },
         Say::Grant { is_asking: false },
-        Say::Lead,
+        Say::Lead { is_asked: true },
         Say::Base { at: place, visible: 6, listed: 2, members: sample_members() },
         Say::Over,
         Say::Read { number: 0x44 },

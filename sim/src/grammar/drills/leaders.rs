@@ -1,6 +1,8 @@
 //! Who leads, where the settings or the disks make that hard.
 
-use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, VOTERS, WATCH};
+use net_sdk::rt;
+
+use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -196,4 +198,45 @@ pub(super) fn abandoned(crew: &mut Crew) -> Outcome {
     crew.patience = PATIENCE;
     crew.succeeds("asked: a voter is elected that has caught up", &call[0])?;
     crew.has_all(2)
+}
+
+/// The leader goes on talking to a successor that writes its vote, as it checks for a reader. That ends no term.
+pub(super) fn disturbed(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let disk = crew.case([100, 300]);
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(disk)));
+    (0..3).try_for_each(|_| crew.appends(2, Kind::Plain, 0).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    let (log, term) = (crew.log(3), crew.status(1)?.term);
+    let _reader = crew.begins(3, async move {
+        while log.latest().await.is_ok() {
+            rt::sleep(ms(50)).await;
+        }
+    });
+    crew.elects(2)?;
+    let after = crew.status(2)?.term;
+    crew.equal("asked: one election gives it the lead", after, term + 1)
+}
+
+/// The disk of a successor hangs as it writes its vote. It follows the next leader, answers for reads, and keeps no new member out.
+pub(super) fn hung_successor(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.trim(&VOTERS)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, RECORDS).stall();
+    let (log, id) = (crew.log(1), crew.id(2));
+    let gives_up = crew.has_begun(1, async move { _ = rt::timeout(WATCH / 2, log.elect(id)).await })?;
+    // Else only the next record makes it say that the term is over.
+    if crew.case([true, false]) {
+        crew.world.run_for(ms(100))?;
+        crew.latest(3)?;
+    }
+    crew.ends("error: a machine runs", &gives_up)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    crew.kills(3);
+    crew.world.run_for(WATCH)?;
+    crew.latest(1).map(drop)
 }

@@ -25,6 +25,7 @@ mod spoiled;
 mod stalls;
 mod states;
 mod sweeps;
+mod takeovers;
 mod tally;
 mod trimmed;
 mod updates;
@@ -225,6 +226,20 @@ const ALL: &[(&str, Drill)] = &[
     ("an order is given at a member that has missed a term", orders::outdated),
     ("an order is given during a hand-over", orders::reconsidered),
     ("a voter cannot write any more while a change waits", orders::waited),
+    ("a voter that is to go loses its files while it is still needed", orders::heir),
+    ("a leader in a jam knows of fewer committed records than the others", room::jam_unnoted),
+    ("more records are replaced than a copy keeps aside", returns::much_aside),
+    ("the latest is asked for while a successor writes its vote", leaders::disturbed),
+    ("an order is said again while its hand-over is under way", orders::repeated),
+    ("an order waits while many others are carried out", orders::many),
+    ("an order that was given up comes just behind a later one", orders::ruled_out),
+    ("an order that was given up reaches a former leader", orders::misdirected),
+    ("a voter that has all records hangs while a change waits", orders::waited_at_rest),
+    ("one lender follows another, and nothing else happens", takeovers::lenders),
+    ("an order rules out an older one from a member that lags", orders::ruled_out_late),
+    ("a leader hands over behind a cut", orders::lead_astray),
+    ("a new voter is full again and again", orders::cramped),
+    ("the disk of a successor hangs in its vote", leaders::hung_successor),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -236,7 +251,7 @@ pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
 
 /// Marks that a campaign must reach.
 pub(super) fn required() -> impl Iterator<Item = &'static str> {
-    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT, LENT])
+    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT, LENT, takeovers::OVERTAKEN])
 }
 
 /// That of the drill whose turn it is. Each has two in a row, so a new one at the end of the list moves no other.

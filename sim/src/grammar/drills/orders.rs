@@ -1,11 +1,14 @@
 //! `members`, `prefer` and `elect` meet each other, or a fault of which nobody knows yet.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::mpsc::Receiver;
+use std::task::Poll;
 
-use net_sdk::log::Status;
+use net_sdk::log::{Status, WhenFull};
 use net_sdk::rt;
 
-use super::crew::{ALL, Crew, DESK, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -83,8 +86,15 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
         let deafens = |crew: &mut Crew, is_deaf| {
             [1, 2].into_iter().for_each(|from| crew.world.link(from, 3).config.cut = is_deaf);
         };
-        deafens(crew, true);
+        let is_fenced = matches!(early, Order::Prefer(_));
+        deafens(crew, !is_fenced);
+        let (log, before) = (crew.log(3), crew.status(3)?.committed);
         let call = early.begins(crew, 3, is_remote)?;
+        if is_fenced {
+            let has_barrier = |_: &_| log.status().committed > before;
+            crew.world.eventually(PATIENCE, "asked: a barrier comes before the wish", has_barrier)?;
+            deafens(crew, true);
+        }
         early.shows(crew, 1, "asked: an order reaches the leader")?;
         late.is_done(crew, 1)?;
         deafens(crew, false);
@@ -206,4 +216,235 @@ pub(super) fn waited(crew: &mut Crew) -> Outcome {
     crew.succeeds("available: what has waited is confirmed", &receipt)?;
     crew.world.run_for(WATCH)?;
     crew.appends(1, Kind::Plain, 0).map(drop)
+}
+
+/// A change waits for a node that is missing. The voter that is to go loses its files meanwhile, and is needed until that one has come.
+pub(super) fn heir(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let order = Order::Members(vec![1, 2, SPARE]);
+    let calls = [order.begins(crew, 1, false)?];
+    crew.wait("asked: a change waits for its new voter", WATCH, &calls)?;
+    crew.kills(3);
+    crew.wipes(3);
+    crew.open(&[3])?;
+    let id = crew.id(3);
+    let votes = |it: &Status| it.members.iter().any(|it| it.node == id && it.votes && !it.has_lost_vote);
+    for node in VOTERS {
+        crew.shows(node, "heir: a new copy gets the vote that is still needed", PATIENCE, &votes)?;
+    }
+    crew.appends(3, Kind::Plain, 0)?;
+    let away = crew.case([1, 2]);
+    crew.kills(away);
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.open(&[away, SPARE])?;
+    crew.shows(3, "heir: it goes when the new voter has come", PATIENCE, &|it| !votes(it))?;
+    order.shows(crew, 3, "asked: a change outlasts its caller")?;
+    crew.has_all(3)
+}
+
+/// The successor is busy, or its link is out, for longer than the caller waits before it says its wish again. It keeps the lead all the same.
+pub(super) fn repeated(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    Order::Prefer(Some(1)).is_done(crew, 1)?;
+    let is_busy = crew.case([true, false]);
+    for time in [400, 600, 900] {
+        crew.elects(1)?;
+        crew.world.run_for(WATCH / 4)?;
+        crew.world.link(1, 2).config.cut = !is_busy;
+        let call = Order::Elect(2).begins(crew, 1, false)?;
+        if is_busy {
+            crew.world.pause(2);
+        }
+        crew.world.run_for(ms(time))?;
+        if is_busy {
+            crew.world.resume(2);
+        }
+        crew.world.link(1, 2).config.cut = false;
+        crew.succeeds("asked: an order is carried out", &call)?;
+        crew.world.run_for(WATCH * 7)?;
+        Order::Elect(2).shows(crew, 1, "asked: who was elected keeps the lead")?;
+    }
+    Ok(())
+}
+
+/// One waits for a voter that is away, while a hundred later ones are carried out, one by one or all at once. Each of them ends.
+pub(super) fn many(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.kills(3);
+    crew.world.run_for(WATCH)?;
+    let old = Order::Elect(3).begins(crew, 2, false)?;
+    let at_once = crew.case([1, 100]);
+    for _ in 0..100 / at_once {
+        let logs = vec![crew.log(2); at_once].into_iter();
+        let calls = Vec::from_iter(logs.map(|log| crew.begins(2, async move { log.prefer(None).await })));
+        calls.iter().try_for_each(|call| crew.succeeds("asked: each of many orders ends", call))?;
+    }
+    // These two say their wishes at the same moments.
+    let (log, [second, third]) = (crew.log(1), [2, 3].map(|node| crew.id(node)));
+    crew.does(1, "asked: an order that waits hides no other", async move {
+        let (mut one, mut other) = (pin!(log.elect(second)), pin!(log.elect(third)));
+        poll_fn(|cx| {
+            if let ready @ Poll::Ready(_) = one.as_mut().poll(cx) { ready } else { other.as_mut().poll(cx) }
+        })
+        .await
+    })?;
+    crew.open(&[3])?;
+    crew.succeeds("asked: an order ends that has waited for long", &old)
+}
+
+/// One that was given up is still on its way, and reaches the leader at each step of a call for what is so already.
+pub(super) fn ruled_out(crew: &mut Crew) -> Outcome {
+    const WAY: u64 = 600;
+    crew.found(ALL)?;
+    crew.open(&[SPARE, 5])?;
+    (0..5).for_each(|node| crew.world.set_links(node, 5, &LinkConfig::delay(ms(50))));
+    crew.world.set_links(1, SPARE, &LinkConfig::delay(ms(1)));
+    crew.world.link(SPARE, 1).config.delay = ms(WAY);
+    let order = crew.case([Order::Prefer(Some(1)), Order::Elect(1)].each_ref()).clone();
+    // Its wish leaves at once, or behind a barrier.
+    for (leaves, step) in [0, WAY].into_iter().flat_map(|leaves| (1..=4).map(move |step| (leaves, step))) {
+        Order::Prefer(Some(1)).is_done(crew, 1)?;
+        crew.elects(1)?;
+        crew.world.run_for(WATCH / 2)?;
+        let (log, id) = (crew.log(SPARE), crew.id(2));
+        let gives_up = async move { _ = rt::timeout(ms(leaves + 100), log.prefer(id)).await };
+        crew.on(SPARE, "error: a machine runs", gives_up)?;
+        crew.world.run_for(ms(WAY - 100 - 100 * step))?;
+        order.is_done(crew, 5)?;
+        crew.world.run_for(2 * WATCH)?;
+        Order::Elect(1).shows(crew, 1, "asked: an order that was given up undoes no later one")?;
+    }
+    Ok(())
+}
+
+/// The later call is made at a member that has missed the last change, which was to the same voters.
+pub(super) fn ruled_out_late(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE, 5])?;
+    crew.elects(1)?;
+    let wanted = Order::Members(vec![1, 2, SPARE]);
+    crew.cuts(5, true);
+    wanted.is_done(crew, 1)?;
+    crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.cuts(SPARE, true);
+    let (log, id) = (crew.log(SPARE), crew.id(SPARE));
+    crew.on(
+        SPARE,
+        "error: a machine runs",
+        async move { _ = rt::timeout(ms(100), log.members([id])).await },
+    )?;
+    crew.world.partition(&[5], &[DESK, 1, 2, 3], false);
+    wanted.is_done(crew, 5)?;
+    crew.cuts(SPARE, false);
+    crew.world.run_for(4 * WATCH)?;
+    wanted.shows(crew, 1, "asked: an order that was given up undoes no later one")
+}
+
+/// The leader hands over behind a cut, and the others elect its successor by themselves. LEAD comes after a later order, or never.
+pub(super) fn lead_astray(crew: &mut Crew) -> Outcome {
+    let is_lost = crew.case([false, true]);
+    crew.open(&VOTERS)?;
+    crew.names(&VOTERS)?;
+    Order::Prefer(Some(1)).is_done(crew, 1)?;
+    crew.elects(1)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.cuts(1, true);
+    let (log, id, time) = (crew.log(1), crew.id(2), if is_lost { 2 * PATIENCE } else { ms(200) });
+    let call = crew.has_begun(1, async move { rt::timeout(time, log.elect(id)).await.is_ok() })?;
+    crew.world.run_for(if is_lost { PATIENCE } else { WATCH })?;
+    if !is_lost {
+        Order::Prefer(Some(1)).is_done(crew, 3)?;
+    }
+    crew.cuts(1, false);
+    let has_ended = crew.ends("asked: an order ends", &call)?;
+    crew.equal("asked: an order is carried out unless it is given up", has_ended, is_lost)?;
+    crew.world.run_for(4 * WATCH)?;
+    Order::Elect(if is_lost { 2 } else { 1 }).shows(crew, 3, "asked: the last order counts")
+}
+
+/// A new voter trims only when its disk is full, and is slow. So it lags, and cannot write again and again.
+pub(super) fn cramped(crew: &mut Crew) -> Outcome {
+    crew.keep = 1 << 20;
+    crew.open_as(&VOTERS, &|log| log.when_full(WhenFull::Trim))?;
+    crew.open_as(&[SPARE], &|log| log.when_full(WhenFull::Trim))?;
+    crew.elects(1)?;
+    crew.folder(SPARE, RECORDS).resize(768 << 10);
+    crew.folder(SPARE, RECORDS).worsen(0, &DiskFault::Slow(ms(150)));
+    let log = crew.log(1);
+    let _writer = crew.begins(1, async move {
+        while let Ok(receipt) = log.append(Kind::Plain.record(15_000))
+            && receipt.await.is_ok()
+        {
+            rt::sleep(ms(150)).await;
+        }
+    });
+    crew.shows(1, "full: a disk is shown", PATIENCE, &|it| !it.full.is_empty())?;
+    crew.world.run_for(4 * WATCH)?;
+    let _call = Order::Members(vec![1, 2, SPARE]).begins(crew, 1, false)?;
+    let id = crew.id(SPARE);
+    crew.shows(1, "asked: a member that keeps its distance gets a vote", PATIENCE, &|it| {
+        it.voters().any(|it| it == id)
+    })
+}
+
+/// It reaches a voter that does not lead any more, and is nothing to that when it leads again.
+pub(super) fn misdirected(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    crew.latest(SPARE)?;
+    crew.cuts(SPARE, true);
+    let (log, id) = (crew.log(SPARE), crew.id(1));
+    crew.on(SPARE, "error: a machine runs", async move { _ = rt::timeout(WATCH / 4, log.elect(id)).await })?;
+    Order::Prefer(Some(2)).is_done(crew, 2)?;
+    crew.elects(2)?;
+    crew.cuts(SPARE, false);
+    crew.latest(SPARE)?;
+    crew.world.run_for(WATCH)?;
+    // So the first one is elected.
+    crew.cuts(3, true);
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.kills(2);
+    crew.cuts(3, false);
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.open(&[2])?;
+    let id = crew.id(2);
+    crew.shows(1, "asked: the preferred voter leads again", PATIENCE, &|it| it.leader == Some(id))
+}
+
+/// As [`waited`], but that voter has all records: its disk hangs as it removes old ones.
+pub(super) fn waited_at_rest(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.open_as(&[1, 2, 3, 4, 5], &|log| log.replicas(5))?;
+    crew.elects(1)?;
+    [4, 5].into_iter().for_each(|node| crew.kills(node));
+    let _call = Order::Members(vec![3, 4, 5]).begins(crew, 1, false)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(3, RECORDS).worsen(0, &DiskFault::Slow(ms(20)));
+    while crew.status(1)?.hanging.is_empty() {
+        crew.folder(3, RECORDS).go_on();
+        crew.appends(1, Kind::Plain, KEEP as usize + 1)?;
+        crew.folder(3, RECORDS).stall();
+        crew.world.run_for(WATCH / 2)?;
+        crew.holds("shown: who cannot write", crew.records.len() < 16)?;
+    }
+    crew.open(&[4])?;
+    crew.world.run_for(WATCH)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    if crew.case([false, true]) {
+        // It has missed much by now, and writes only for a moment.
+        (0..12).try_for_each(|_| crew.appends(1, Kind::Plain, 500 << 10).map(drop))?;
+        crew.folder(3, RECORDS).go_on();
+        crew.world.run_for(ms(100))?;
+        crew.folder(3, RECORDS).stall();
+        crew.world.run_for(WATCH)?;
+        crew.appends(1, Kind::Plain, 0)?;
+    }
+    crew.folder(3, RECORDS).go_on();
+    crew.open(&[5])?;
+    crew.shows(3, "asked: the change goes on when it can write", PATIENCE, &|it| it.voters().count() == 3)
 }

@@ -7,6 +7,7 @@ use net_sdk::rt;
 use super::LEAPT;
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{Kind, LENIENT, OLD, Tally};
+use crate::LinkConfig;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 use crate::sometimes;
@@ -253,4 +254,35 @@ pub(super) fn named_aside(crew: &mut Crew) -> Outcome {
     let aside = Vec::from_iter(crew.log(1).aside().iter().map(|it| it.value.to_vec()));
     let due = Vec::from_iter((!is_repeated).then_some(record));
     crew.equal("aside: a record with a name is, unless it is in the log", aside, due)
+}
+
+/// Three times a leader is cut off with a learner, which appends and dies. All its records are counted, and the newest 4 MiB are there.
+pub(super) fn much_aside(crew: &mut Crew) -> Outcome {
+    let size = crew.case([900 << 10, 700 << 10]);
+    let records = Vec::from_iter((0..6).map(|number| Kind::Marked.numbered(number, size)));
+    crew.open_as(&VOTERS, &|log| log.silence(WATCH))?;
+    for pair in records.chunks(2) {
+        crew.open(&[SPARE])?;
+        crew.world.set_links(1, SPARE, &LinkConfig::delay(ms(1)));
+        crew.elects(1)?;
+        crew.appends(SPARE, Kind::Plain, 0)?;
+        // Until then their way may be through another node.
+        crew.world.run_for(WATCH)?;
+        crew.world.partition(&[1, SPARE], &[DESK, 2, 3], true);
+        for record in pair {
+            drop(crew.begins_to_append(SPARE, record.clone()));
+            crew.world.run_for(WATCH / 16)?;
+        }
+        crew.world.run_for(WATCH)?;
+        crew.holds("aside: the old leader has written the records", crew.place(1, &pair[1][..20]).is_some())?;
+        crew.kills(SPARE);
+        crew.appends(2, Kind::Plain, 0)?;
+        crew.world.partition(&[1, SPARE], &[DESK, 2, 3], false);
+        crew.latest(1)?;
+    }
+    crew.shows(1, "aside: all records are counted", WATCH, &|it| it.aside == records.len() as u64)?;
+    let place = |value: &[u8]| records.iter().position(|it| it == value);
+    let aside = Vec::from_iter(crew.log(1).aside().iter().map(|it| place(&it.value)));
+    let newest = records.len() - (4 << 20) / size..records.len();
+    crew.equal("aside: the newest 4 MiB are kept", aside, newest.map(Some).collect())
 }

@@ -297,3 +297,34 @@ pub(super) fn for_snapshot(crew: &mut Crew) -> Outcome {
     crew.compute(&[3], OLD)?;
     crew.agree(&VOTERS, &[])
 }
+
+/// The leader dies just when a large record is committed, and has another one for which the others have no room beside that. Elected
+/// again, it can commit nothing: only they can tell it that its snapshot may have the first one.
+pub(super) fn jam_unnoted(crew: &mut Crew) -> Outcome {
+    const SIZE: usize = 800 << 10;
+    crew.keep = crew.case([KEEP, ALL]);
+    found(crew)?;
+    crew.rests(1)?;
+    crew.elects(1)?;
+    for node in [2, 3] {
+        let disks = [RECORDS, SNAPSHOTS].map(|which| crew.folder(node, which));
+        Disk::share(&disks.each_ref(), 2 * SIZE as u64);
+        crew.folder(node, RECORDS).delay_next(ms(300));
+    }
+    let [first, second] = [Kind::Plain, Kind::Marked].map(|kind| crew.record(kind, SIZE));
+    let call = crew.begins_to_append(1, first.clone());
+    crew.world.run_for(ms(200))?;
+    drop(crew.begins_to_append(1, second));
+    let position = crew.succeeds("available: a record is confirmed", &call)?;
+    crew.confirms(Kind::Plain, first, position)?;
+    crew.world.run_for(ms(50))?;
+    crew.kills(1);
+    crew.world.run_for(WATCH)?;
+    // They cannot vote while a record waits for room. One comes back, and has fewer records than the old leader.
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    let calls = crew.begin_to_open(&[2], &|log| log.when_full(WhenFull::Trim))?;
+    open(crew, &[1])?;
+    crew.compute(&[1], OLD)?;
+    crew.have_opened(&[2], &calls)?;
+    [1, 2].into_iter().try_for_each(|node| crew.appends(node, Kind::Plain, 0).map(drop))
+}

@@ -269,7 +269,7 @@ impl Task {
         let ready = desk.ready.drain(..self.copy.room().min(desk.ready.len()));
         let submissions: Vec<Submission> = ready.map(|it| desk.names.renew(it, reached)).collect();
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
-        let (wishes, stalled) = (mem::take(&mut desk.wishes), mem::take(&mut desk.stalled));
+        let (wishes, stalled) = (desk.wishes.take(), mem::take(&mut desk.stalled));
         drop(state);
         let took = asked.is_some() || !submissions.is_empty();
         for (key, value) in marks {
@@ -387,7 +387,7 @@ impl Task {
                 }
                 Told::Settled(run, outcome) => desk.settle(run, outcome),
                 Told::Latest(question) => desk.latest = question,
-                Told::Granted(call, grant) => desk.grant(call, grant),
+                Told::Granted(call, grant) => desk.wishes.grant(call, grant),
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
                 Told::Offers(offers) => desk.offers = offers,

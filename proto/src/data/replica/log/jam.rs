@@ -108,6 +108,7 @@ impl Replicated {
         let follows = replica.hears_leader() && !replica.is_leader();
         match answer {
             _ if from != replica.committed + 1 => {}
+            Answer::Records { .. } if replica.is_leader() && planted!(JamUntaught) => {}
             Answer::Records { runs, .. } if replica.is_leader() => {
                 // It has all that was committed up to its term, and has been told of a later one.
                 let end = replica.committed + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();

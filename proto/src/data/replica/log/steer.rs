@@ -64,6 +64,8 @@ struct Attempt {
     /// How many there were before it.
     tries: u32,
     is_over: bool,
+    /// The term in which the node stands, once it has answered LEAD.
+    term: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +108,16 @@ impl Steering {
         for member in &mut status.members {
             member.lag_time = member.lag.map(|lag| self.commits.age(now, status.committed - lag));
         }
+    }
+
+    /// Whether somebody has asked for the hand-over to this node that is under way.
+    pub fn is_asked(&self, to: EntityId) -> bool {
+        self.attempt.is_some_and(|it| it.node == to && !it.is_over)
+    }
+
+    /// Somebody wants this node to lead in this term. It then keeps the lead, whoever is nearer or preferred.
+    pub fn stays_in(&mut self, term: u64) {
+        self.elected = self.elected.max(term);
     }
 
     fn moves(&self, now: Instant) -> u32 {
@@ -194,19 +206,22 @@ impl Replicated {
     /// Somebody wants something of the leader. Who sees that nothing happened asks again.
     pub(super) fn grant(&mut self, now: Instant, asker @ (from, _): Asker, wish: Wish) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
+        if !replica.is_leader() {
+            return;
+        }
         // A wish can wait in its lane for as long as a cut lasts, and must not undo what others were told since. Lanes keep the order: its
         // sender had not given up before that if it has acknowledged the newest list, and the record that confirms the last wish.
         let last = replica.last().position;
         let news = replica.kept.newest().0.max(last.min(self.steering.wished + 1));
-        let is_late = replica.is_leader() && from != self.me && replica.lead.matched(&from) < Some(news);
+        let is_late = from != self.me && replica.lead.matched(&from) < Some(news);
         // A hand-over that is under way would undo it.
         let grant = replica.can_lead().is_ok().then(|| Grant::Taken(replica.term()));
         let is_so = match wish {
             _ if is_late => return,
             // One for a voter that is away is repeated for ever, and would shut out members that lag.
             Wish::Leader(node) if node != self.me => return self.elect(now, asker, node),
-            Wish::Leader(node) => {
-                self.elect(now, asker, node);
+            Wish::Leader(_) => {
+                self.steering.stays_in(replica.term());
                 true
             }
             Wish::Prefer(node) => self.prefer(now, node),
@@ -248,7 +263,7 @@ impl Replicated {
             || replica.set_aim(now, aim, named, &mut self.out).is_ok()
     }
 
-    /// Somebody wants this node to lead. It then keeps the lead, whoever is nearer or preferred.
+    /// Somebody wants another node to lead.
     fn elect(&mut self, now: Instant, asker: Asker, node: EntityId) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // Records would wait for a whole round each time that it is asked for.
@@ -259,18 +274,9 @@ impl Replicated {
         // More time helps only a node that takes records.
         let is_stalled =
             before.is_some_and(|it| it.matched == matched) && matched < Some(replica.last().position);
-        if node == self.me {
-            self.steering.elected = replica.term() + u64::from(!replica.is_leader());
-        } else if !is_unfit && !is_stalled && replica.hand_over_again(now, node, tries, &mut self.out).is_ok()
-        {
-            self.steering.attempt = Some(Attempt { node, asker, at: now, matched, tries, is_over: false });
-        }
-    }
-
-    /// LEAD is about to leave. Only now does a successor hear that it was asked for: the hand-over might have ended before.
-    pub(super) fn before_lead(&mut self, to: EntityId) {
-        if self.steering.attempt.is_some_and(|it| it.node == to && !it.is_over) {
-            self.send(to, &Message::Wish(0, Wish::Leader(to)));
+        if !is_unfit && !is_stalled && replica.hand_over_again(now, node, tries, &mut self.out).is_ok() {
+            self.steering.attempt =
+                Some(Attempt { node, asker, at: now, matched, tries, is_over: false, term: None });
         }
     }
 
@@ -326,14 +332,14 @@ impl Replicated {
         steering.commits.note(now, replica.committed);
 
         let elected = steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
-        steering.attempt.iter_mut().for_each(|attempt| attempt.is_over |= replica.lead.moving.is_none());
+        if let Some(attempt) = steering.attempt.as_mut().filter(|it| !it.is_over) {
+            attempt.is_over = replica.lead.moving.is_none();
+            attempt.term = attempt.term.or(replica.lead.is_succeeded().then_some(term + 1));
+        }
         if let Some(moving) = &mut replica.lead.moving
             && self.others.get(&moving.to).is_none_or(|it| it.is_silent || it.standing.hangs)
         {
             moving.until = moving.until.min(now);
-        }
-        for (node, _) in self.others.iter().filter(|(_, it)| it.standing.hangs || it.room.is_full()) {
-            replica.lead.doubt(node);
         }
         steering.successor.take_if(|successor| Some(successor.node) != better);
         if let Some(Successor { node, position, .. }) = steering.successor.take_if(|it| it.at <= now)
@@ -356,7 +362,8 @@ impl Replicated {
         {
             self.send(leader, &Message::Distance(distance));
         }
-        if let Some(attempt) = elected {
+        // One that has won without LEAD does not know that it was asked for, until the wish is repeated.
+        if let Some(attempt) = elected.filter(|it| it.term == Some(term)) {
             self.granted(attempt.asker, Grant::Moved(term));
         }
         let replica = if let Phase::Keeping(replica, _) = &self.phase { Some(replica) } else { None };

@@ -1,4 +1,5 @@
-//! Which voters a majority can count on, as this node sees them. What it shows, who should lead and whether the log is jammed all go by that.
+//! Which voters a majority can count on, as this node sees them. What it shows, who should lead, whose vote may go and whether the log is jammed
+//! all go by that.
 
 use alloc::vec::Vec;
 
@@ -56,6 +57,17 @@ impl Replicated {
             return !self.is_lost(replica, voter) && !self.trimming.is_full();
         }
         self.answering(replica, voter).is_some_and(|it| !it.room.is_full() && !it.standing.told_starved)
+    }
+
+    /// Tells a leader's replica who does. A change of the voters may have waited for long, and the log may rest meanwhile.
+    pub(super) fn report_takers(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let members = replica.members().list.iter().filter(|_| replica.is_leader());
+        let takers = Vec::from_iter(members.map(|it| (it.node, self.takes_records(replica, it))));
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        if takers.iter().filter(|(node, takes)| replica.lead.relies_on(node, *takes)).count() > 0 {
+            replica.settle(now, &mut self.out);
+        }
     }
 
     /// Whether so many voters take no records that the rest is no majority.

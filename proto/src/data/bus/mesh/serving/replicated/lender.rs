@@ -213,7 +213,7 @@ impl Serving {
         let (Some(logged), Some((by, left))) = (self.logs.all.get_mut(of), read(of, record)) else { return };
         let lender = logged.lending.lender;
         match left {
-            Some(left) if by == lender => {
+            Some(left) if by == lender || planted!(NoteOutlasts) => {
                 logged.lending.keep(left);
                 self.confirm(of, false);
             }
