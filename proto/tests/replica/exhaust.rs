@@ -515,11 +515,14 @@ impl<'a> Search<'a> {
         for node in 0..NODES as u8 {
             others(node).for_each(|other| all.feed(node.into(), In::Back(id(other.into()))));
         }
-        all.agree();
-        let leader = all.nodes.iter().position(|node| node.replica.is_leader()).expect("they agree");
-        // A hand-over may have to end first.
+        let agree = |all: &mut orders::State| {
+            all.agree();
+            all.nodes.iter().position(|node| node.replica.is_leader()).expect("they agree")
+        };
+        // A hand-over may have to end first, and with it the term.
+        let leader = agree(&mut all);
         all.wake(leader);
-        let before = all.promises.last();
+        let (leader, before) = (agree(&mut all), all.promises.last());
         all.record(leader);
         all.agree();
         assert!(all.promises.last() > before, "nothing is committed once faults ended");
