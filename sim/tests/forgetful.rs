@@ -384,7 +384,7 @@ pub fn confirms(all: &mut Machines, host: u32) -> bool {
 }
 
 /// The log has grown from one voter to three. Machine 0 goes down, the others elect 1 and write on, and 0 comes back as it was when it
-/// was the only voter. It elects itself, in the term that 1 leads in. With another seed than 1 it may be 2 that misses the leader first, and leads.
+/// was the only voter. It elects itself, in the term that 1 leads in. The seed has to be one in which 2 does not miss the leader first.
 pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
     let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
     all.open([0], |log| log.voters([id(0)]).keep(keep));
@@ -395,7 +395,7 @@ pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
     all.run_for(secs(1));
     all.crash(0);
     write(&mut all, 1, 100);
-    assert!(seed != 1 || all.status(2).leader == Some(id(1)));
+    assert_eq!(all.status(2).leader, Some(id(1)));
     put_back(&mut all, 0, &earlier);
     all.start(0);
     all.open([0], |log| log.keep(keep));
@@ -406,7 +406,7 @@ pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
 #[test]
 fn a_machine_that_is_put_back_does_not_stop_the_others_of_a_log_that_trims() {
     let said =
-        [u64::MAX, KEEP].map(|keep| [1, 2, 3, 4].map(|seed| confirms(&mut put_back_founder(seed, keep), 2)));
+        [u64::MAX, KEEP].map(|keep| [1, 3, 5, 7].map(|seed| confirms(&mut put_back_founder(seed, keep), 2)));
     assert_eq!(said, [[true; 4]; 2]);
 }
 
