@@ -384,8 +384,13 @@ pub fn confirms(all: &mut Machines, host: u32) -> bool {
 }
 
 /// The log has grown from one voter to three. Machine 0 goes down, the others elect 1 and write on, and 0 comes back as it was when it
-/// was the only voter. It elects itself, in the term that 1 leads in. The seed has to be one in which 2 does not miss the leader first.
+/// was the only voter. It elects itself, in the term that 1 leads in.
 pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
+    founder_returns(seed, keep, true)
+}
+
+/// Unless it `is_cut_off` at first, it may hear their leader before it has elected itself. Then it just follows.
+fn founder_returns(seed: u64, keep: u64, is_cut_off: bool) -> Machines {
     let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
     all.open([0], |log| log.voters([id(0)]).keep(keep));
     write(&mut all, 0, 1);
@@ -393,20 +398,27 @@ pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
     all.open(1..3, |log| log.voters([id(0)]).keep(keep));
     members(&mut all, 1, &[0, 1, 2]);
     all.run_for(secs(1));
+    // Machine 2 misses a record, and so cannot win.
+    all.world.partition(&[0, 1], &[2], true);
+    write(&mut all, 0, 1);
     all.crash(0);
+    all.world.partition(&[0, 1], &[2], false);
     write(&mut all, 1, 100);
     assert_eq!(all.status(2).leader, Some(id(1)));
     put_back(&mut all, 0, &earlier);
     all.start(0);
+    all.world.partition(&[0], &[1, 2], is_cut_off);
     all.open([0], |log| log.keep(keep));
+    all.log(0);
+    all.world.partition(&[0], &[1, 2], false);
     all.run_for(secs(10));
     all
 }
 
 #[test]
 fn a_machine_that_is_put_back_does_not_stop_the_others_of_a_log_that_trims() {
-    let said =
-        [u64::MAX, KEEP].map(|keep| [1, 3, 5, 7].map(|seed| confirms(&mut put_back_founder(seed, keep), 2)));
+    let said = [u64::MAX, KEEP]
+        .map(|keep| [1, 2, 3, 4].map(|seed| confirms(&mut founder_returns(seed, keep, seed == 1), 2)));
     assert_eq!(said, [[true; 4]; 2]);
 }
 
