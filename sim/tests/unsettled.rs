@@ -158,7 +158,7 @@ fn a_leader_that_is_elected_while_it_hands_over_has_the_lead_afterwards() {
     assert_eq!(all.status(0).leader, Some(id(0)));
 }
 
-/// The leader takes no order from that member before it has caught up, and hands over to the preferred voter meanwhile.
+/// The leader takes no order from that member before it has heard of the last one, and hands over to the preferred voter meanwhile.
 #[test]
 fn a_leader_that_is_elected_at_a_member_that_lags_keeps_the_lead() {
     for bytes in [30_000, 35_000, 40_000, 45_000] {

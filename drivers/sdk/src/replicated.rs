@@ -698,8 +698,9 @@ impl ReplicatedLog {
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet or has lost its copy, and for a majority of them all; one that
     /// votes already may be away, as [`Self::status`] shows. A later call takes this one's
-    /// place if the leader has begun to carry this one out; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
-    /// If the future is dropped, the change may go on, but it undoes no later one.
+    /// place if this node has heard that the leader has begun to carry this one out; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
+    /// If the future is dropped, the change may go on, but it undoes no later one. Like [`Self::elect`] and [`Self::prefer`], it waits while other
+    /// members give orders more often than once in this one's round trip to the leader.
     ///
     /// In a log with folds it then waits until this node hears a majority of them that is not [without a snapshot](Status::without_snapshot).
     /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone. It fails as well while
@@ -717,12 +718,15 @@ impl ReplicatedLog {
             self.barrier().await?;
         }
         let call = || self.group.wishing(Wish::Voters(voters.clone()));
-        self.until_granted(&call()?, is_aim).await?;
-        // It may have been so before, and the leader not have taken the wish.
-        self.fence().await?;
-        let again = call()?;
-        if is_aim(&self.status()) {
-            again.say();
+        let mut grant = self.until_granted(&call()?, is_aim).await?;
+        // It may have been so before. Only a grant of the present leader rules out the wishes that were given up.
+        loop {
+            self.barrier().await?;
+            let status = self.status();
+            if grant == Some(Grant::Taken(status.term)) || !is_aim(&status) {
+                break;
+            }
+            grant = self.until_granted(&call()?, |status| !is_aim(status)).await?;
         }
         let is_done =
             |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote && !it.has_lost_vote);
@@ -787,24 +791,18 @@ impl ReplicatedLog {
     /// future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         let is_unable = |status: &Status| status.voters().all(|voter| voter != node);
-        // A hand-over needs no fence, and may be what lets the log write again.
-        let mut is_fenced = false;
         loop {
             let call = self.group.wishing(Wish::Leader(node))?;
             match self.until_granted(&call, is_unable).await? {
                 Some(Grant::Moved(term)) => {
                     return self.until(|now| now.term >= term && now.leader.is_some()).await.map(drop);
                 }
-                Some(Grant::Taken(term)) if is_fenced && self.lasts(term).await? => return Ok(()),
-                Some(Grant::Taken(_)) => {
-                    self.fence().await?;
-                    is_fenced = true;
-                }
+                Some(Grant::Taken(term)) if self.lasts(term).await? => return Ok(()),
                 // A copy that catches up passes through old lists.
                 None if is_unable(&self.agreed(|_| true).await?) => {
                     return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
                 }
-                None => {}
+                Some(Grant::Taken(_)) | None => {}
             }
         }
     }
@@ -813,14 +811,13 @@ impl ReplicatedLog {
     /// also after restarts, until that node is to lose its vote: by [`Self::members`], or as it steps aside.
     ///
     /// `Ok`: that is committed, and the lead moves within seconds; after up to three minutes if that node was preferred already, and the leader has
-    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority, or this node's disk is full or hangs.
+    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority; and, though it takes effect, while this node's disk is full or hangs.
     /// If the future is dropped, it may still come about. Calls that are under way together have no order.
     pub async fn prefer(&self, node: impl Into<Option<EntityId>>) -> Result<(), LogError> {
         let node = node.into();
         let unable = |status: &Status| {
             node.filter(|node| !status.members.iter().any(|it| it.node == *node && it.is_to_vote))
         };
-        self.fence().await?;
         loop {
             let call = self.group.wishing(Wish::Prefer(node))?;
             match self.until_granted(&call, |now| unable(now).is_some()).await? {
@@ -833,12 +830,6 @@ impl ReplicatedLog {
                 }
             }
         }
-    }
-
-    /// Comes before a wish for what may be so already, which leaves no record. Once the leader has taken that, it takes none from a member
-    /// that lacks this barrier: so none that was given up before.
-    async fn fence(&self) -> Result<(), LogError> {
-        if net_proto::planted!(WishUnfenced) { Ok(()) } else { self.barrier().await.map(drop) }
     }
 
     /// Whether a further record is committed in this term. Else its leader may have been replaced before it granted a wish, or the next one
@@ -871,7 +862,9 @@ impl ReplicatedLog {
         is: impl Fn(&Status) -> bool,
     ) -> Result<Option<Grant>, LogError> {
         loop {
-            call.say();
+            if !is(&self.status()) {
+                call.say();
+            }
             if let Ok(grant) = rt::first(call.granted(&is), pause(&self.mesh, AGAIN)).await {
                 return grant;
             }

@@ -33,7 +33,7 @@ use super::aside::Aside;
 use super::beside::Beside;
 use super::disk::{Disk, Unsound, in_memory};
 use super::founding::{Founding, Stand, Voters};
-use super::message::{Grant, Message, Wish};
+use super::message::{Grant, Message};
 use super::plane::Link;
 use super::saved::Offers;
 use super::status::Status;
@@ -410,20 +410,6 @@ impl Replicated {
         self.settle(now);
     }
 
-    /// Asks the leader for something, if there is one. [`Told::Granted`] may name the `call`, which is another number for each wish since this copy
-    /// was opened, and the same for a repetition.
-    pub fn wish(&mut self, now: Instant, call: u64, wish: Wish) {
-        let number = self.nonce().wrapping_add(call);
-        if let Phase::Keeping(replica, _) = &self.phase {
-            match replica.leader() {
-                Some(leader) if leader == self.me => self.grant(now, (leader, number), wish),
-                Some(leader) => self.send(leader, &Message::Wish(number, wish)),
-                None => {}
-            }
-        }
-        self.settle(now);
-    }
-
     /// Sets a mark of this copy, as [`Files::mark`] does.
     #[must_use]
     pub fn mark(&mut self, key: &[u8], value: &[u8]) -> bool {
@@ -690,6 +676,7 @@ impl Replicated {
                 other.lacks = (lacks, gap);
                 self.trimming.snapshots.hear_gap(from, gap);
             }
+            Message::Grants(count) => other.standing.heard_grants = count,
             Message::Archive(ranges) => other.extent = Extent(ranges),
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
@@ -709,7 +696,7 @@ impl Replicated {
             }
             Message::Upkeep(message) => self.upkeep(now, from, message),
             Message::Submit(term, submission) => self.take(from, term, submission),
-            Message::Wish(number, wish) => self.grant(now, (from, number), wish),
+            Message::Wish(stamp, wish) => self.wished(now, from, stamp, wish),
             Message::Granted(number, grant) => self.granted((self.me, number), grant),
         }
     }

@@ -40,6 +40,7 @@ const LACKS: u8 = 26;
 const ARCHIVE: u8 = 27;
 const COPY: u8 = 28;
 const GRANTED: u8 = 33;
+const GRANTS: u8 = 34;
 
 /// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it gets a [`Grant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +51,28 @@ pub enum Wish {
     Leader(EntityId),
     /// This voter is to lead whenever it can; `None`: the one that is nearest to a majority.
     Prefer(Option<EntityId>),
+}
+
+/// Which wish this is, and what its sender knew: a leader carries out none that may be older than one which it has granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// It is the same in each repetition.
+    pub number: u64,
+    /// The sender's term.
+    pub term: u64,
+    /// What the receiver's last [`Message::Grants`] over this link has said, or 0.
+    pub grants: u64,
+}
+
+impl Stamp {
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { number: r.u64("number")?, term: number(r, "term")?, grants: r.u64("grants")? })
+    }
+
+    fn write(self, kind: u8, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        w.u8(kind)?;
+        [self.number, self.term, self.grants].into_iter().try_for_each(|it| w.u64(it))
+    }
 }
 
 /// A leader's word that it has carried out a wish, so that a repetition could only undo a later one.
@@ -90,10 +113,12 @@ pub enum Message {
     Lineage(Lineage),
     /// To the leader of this term: append this.
     Submit(u64, Submission),
-    /// To the leader, with a number that is the same in each repetition.
-    Wish(u64, Wish),
+    /// To the leader.
+    Wish(Stamp, Wish),
     /// The answer to the wish with this number.
     Granted(u64, Grant),
+    /// How many wishes the sender has granted, to anybody, while it had this link. Whenever that changes.
+    Grants(u64),
 }
 
 impl Wire for Message {
@@ -139,14 +164,15 @@ impl Wire for Message {
             }
             LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER => {
-                let number = r.u64("number")?;
+                let stamp = Stamp::read(r)?;
                 let node = if r.is_empty() { None } else { Some(EntityId(r.array("node")?)) };
-                Self::Wish(number, Wish::Prefer(node))
+                Self::Wish(stamp, Wish::Prefer(node))
             }
             GRANTED => {
                 let (wish, term) = (r.u64("number")?, number(r, "term")?);
                 Self::Granted(wish, if flag(r)? { Grant::Moved(term) } else { Grant::Taken(term) })
             }
+            GRANTS => Self::Grants(r.u64("grants")?),
             SUBMIT => {
                 let term = number(r, "term")?;
                 let condition = r.u8("condition")?;
@@ -166,15 +192,15 @@ impl Wire for Message {
                 Self::Submit(term, Submission { run, last, is_named: condition == 2 })
             }
             VOTERS => {
-                let number = r.u64("number")?;
+                let stamp = Stamp::read(r)?;
                 let (value, limit) = (u64::from(r.u8("voters")?), MAX_VOTERS as u64);
                 if value > limit {
                     return Err(DecodeError::TooLarge { what: "voters", value, limit });
                 }
                 let nodes = (0..value).map(|_| r.array("node").map(EntityId));
-                Self::Wish(number, Wish::Voters(nodes.collect::<Result<_, _>>()?))
+                Self::Wish(stamp, Wish::Voters(nodes.collect::<Result<_, _>>()?))
             }
-            ELECT => Self::Wish(r.u64("number")?, Wish::Leader(EntityId(r.array("node")?))),
+            ELECT => Self::Wish(Stamp::read(r)?, Wish::Leader(EntityId(r.array("node")?))),
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -223,9 +249,9 @@ impl Wire for Message {
                 w.u64(*term)?;
                 w.u8(matches!(grant, Grant::Moved(_)).into())
             }
-            Self::Wish(number, Wish::Prefer(node)) => {
-                w.u8(PREFER)?;
-                w.u64(*number)?;
+            Self::Grants(count) => w.u8(GRANTS).and_then(|()| w.u64(*count)),
+            Self::Wish(stamp, Wish::Prefer(node)) => {
+                stamp.write(PREFER, w)?;
                 node.iter().try_for_each(|node| w.put(&node.0))
             }
             Self::Submit(term, Submission { run, last, is_named }) => {
@@ -235,15 +261,13 @@ impl Wire for Message {
                 last.iter().try_for_each(|last| w.u64(*last))?;
                 run.encode(w)
             }
-            Self::Wish(number, Wish::Voters(nodes)) => {
-                w.u8(VOTERS)?;
-                w.u64(*number)?;
+            Self::Wish(stamp, Wish::Voters(nodes)) => {
+                stamp.write(VOTERS, w)?;
                 w.u8(nodes.len() as u8)?;
                 nodes.iter().try_for_each(|node| w.put(&node.0))
             }
-            Self::Wish(number, Wish::Leader(node)) => {
-                w.u8(ELECT)?;
-                w.u64(*number)?;
+            Self::Wish(stamp, Wish::Leader(node)) => {
+                stamp.write(ELECT, w)?;
                 w.put(&node.0)
             }
         }
@@ -271,16 +295,19 @@ impl Message {
     }
 }
 
+/// Of the wishes below.
+const SAMPLE: Stamp = Stamp { number: 0x44, term: 5, grants: 2 };
+
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 12] {
+pub fn steering_samples() -> [(&'static str, Message); 13] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
         ("DISTANCE", Message::Distance(Some(Duration::from_millis(20)))),
         ("DISTANCE, unfit", Message::Distance(None)),
-        ("PREFER", Message::Wish(0x44, Wish::Prefer(Some(EntityId([2; 32]))))),
-        ("PREFER, nobody", Message::Wish(0x44, Wish::Prefer(None))),
+        ("PREFER", Message::Wish(SAMPLE, Wish::Prefer(Some(EntityId([2; 32]))))),
+        ("PREFER, nobody", Message::Wish(SAMPLE, Wish::Prefer(None))),
         ("HANGS", Message::Hangs(true)),
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
         ("STARVED", Message::Starved(true)),
@@ -288,6 +315,7 @@ pub fn steering_samples() -> [(&'static str, Message); 12] {
         ("ARCHIVE", Message::Archive([1..3, 8..VARINT_MAX].into())),
         ("COPY", Message::Copy(0x33)),
         ("GRANTED", Message::Granted(0x44, Grant::Moved(5))),
+        ("GRANTS", Message::Grants(3)),
     ]
 }
 
@@ -300,8 +328,8 @@ pub fn message_samples() -> Vec<(&'static str, Message)> {
     [
         ("HELLO", Message::Hello(Stand::Keeps(0xa7))),
         ("SUBMIT", Message::Submit(5, Submission { run, last: Some(9), is_named: false })),
-        ("VOTERS", Message::Wish(0x44, Wish::Voters([EntityId([1; 32])].into()))),
-        ("ELECT", Message::Wish(0x44, Wish::Leader(EntityId([2; 32])))),
+        ("VOTERS", Message::Wish(SAMPLE, Wish::Voters([EntityId([1; 32])].into()))),
+        ("ELECT", Message::Wish(SAMPLE, Wish::Leader(EntityId([2; 32])))),
     ]
     .into_iter()
     .chain(upkeep)

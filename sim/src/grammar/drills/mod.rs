@@ -240,6 +240,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a leader hands over behind a cut", orders::lead_astray),
     ("a new voter is full again and again", orders::cramped),
     ("the disk of a successor hangs in its vote", leaders::hung_successor),
+    ("orders are given at a member that cannot write", orders::unwritten),
+    ("an order that was given up reaches its leader two terms later", orders::outlasted),
+    ("two orders are said again and again", orders::alternating),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

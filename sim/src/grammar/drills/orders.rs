@@ -86,15 +86,8 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
         let deafens = |crew: &mut Crew, is_deaf| {
             [1, 2].into_iter().for_each(|from| crew.world.link(from, 3).config.cut = is_deaf);
         };
-        let is_fenced = matches!(early, Order::Prefer(_));
-        deafens(crew, !is_fenced);
-        let (log, before) = (crew.log(3), crew.status(3)?.committed);
+        deafens(crew, true);
         let call = early.begins(crew, 3, is_remote)?;
-        if is_fenced {
-            let has_barrier = |_: &_| log.status().committed > before;
-            crew.world.eventually(PATIENCE, "asked: a barrier comes before the wish", has_barrier)?;
-            deafens(crew, true);
-        }
         early.shows(crew, 1, "asked: an order reaches the leader")?;
         late.is_done(crew, 1)?;
         deafens(crew, false);
@@ -304,13 +297,12 @@ pub(super) fn ruled_out(crew: &mut Crew) -> Outcome {
     crew.world.set_links(1, SPARE, &LinkConfig::delay(ms(1)));
     crew.world.link(SPARE, 1).config.delay = ms(WAY);
     let order = crew.case([Order::Prefer(Some(1)), Order::Elect(1)].each_ref()).clone();
-    // Its wish leaves at once, or behind a barrier.
-    for (leaves, step) in [0, WAY].into_iter().flat_map(|leaves| (1..=4).map(move |step| (leaves, step))) {
+    for step in 1..=4 {
         Order::Prefer(Some(1)).is_done(crew, 1)?;
         crew.elects(1)?;
         crew.world.run_for(WATCH / 2)?;
         let (log, id) = (crew.log(SPARE), crew.id(2));
-        let gives_up = async move { _ = rt::timeout(ms(leaves + 100), log.prefer(id)).await };
+        let gives_up = async move { _ = rt::timeout(ms(100), log.prefer(id)).await };
         crew.on(SPARE, "error: a machine runs", gives_up)?;
         crew.world.run_for(ms(WAY - 100 - 100 * step))?;
         order.is_done(crew, 5)?;
@@ -447,4 +439,64 @@ pub(super) fn waited_at_rest(crew: &mut Crew) -> Outcome {
     crew.folder(3, RECORDS).go_on();
     crew.open(&[5])?;
     crew.shows(3, "asked: the change goes on when it can write", PATIENCE, &|it| it.voters().count() == 3)
+}
+
+/// A member that cannot write acknowledges nothing, and gets its orders through all the same.
+pub(super) fn unwritten(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    if crew.case([false, true]) {
+        crew.folder(3, RECORDS).worsen(0, &DiskFault::Full);
+    } else {
+        crew.folder(3, RECORDS).stall();
+    }
+    crew.appends(1, Kind::Plain, 1 << 20)?;
+    Order::Prefer(Some(1)).is_done(crew, 1)?;
+    Order::Elect(2).is_done(crew, 3)?;
+    let order = Order::Prefer(None);
+    let _call = order.begins(crew, 3, false)?;
+    order.shows(crew, 2, "asked: an order reaches the leader")
+}
+
+/// One that was given up reaches its leader when that has been away from the lead, and has granted nothing since.
+pub(super) fn outlasted(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    crew.latest(SPARE)?;
+    crew.cuts(SPARE, true);
+    let (log, id, prefers) = (crew.log(SPARE), crew.id(3), crew.case([false, true]));
+    let order = async move { if prefers { log.prefer(id).await } else { log.elect(id).await } };
+    crew.on(SPARE, "error: a machine runs", async move { _ = rt::timeout(WATCH / 4, order).await })?;
+    crew.elects(2)?;
+    crew.elects(1)?;
+    crew.cuts(SPARE, false);
+    crew.world.run_for(4 * WATCH)?;
+    Order::Elect(1).shows(crew, 1, "asked: an order that was given up undoes no later one")
+}
+
+/// A member hears nothing, and so says two orders again and again. The leader carries out each once.
+pub(super) fn alternating(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    let node = crew.case([3, SPARE]);
+    crew.latest(node)?;
+    crew.remote(node)?;
+    let deafens = |crew: &mut Crew, is_deaf| {
+        let others = (DESK..=SPARE).filter(|from| *from != node);
+        others.for_each(|from| crew.world.link(from, node).config.cut = is_deaf);
+    };
+    deafens(crew, true);
+    let mut calls = Vec::new();
+    for order in [Order::Prefer(Some(1)), Order::Prefer(None)] {
+        calls.push(order.begins(crew, node, false)?);
+        order.shows(crew, 1, "asked: an order reaches the leader")?;
+    }
+    let before = crew.appends(1, Kind::Plain, 0)?;
+    crew.wait("error: the member hears nothing", WATCH, &calls)?;
+    let committed = crew.status(1)?.committed;
+    crew.equal("asked: no order is carried out twice", committed, before)?;
+    deafens(crew, false);
+    calls.iter().try_for_each(|call| crew.succeeds("asked: an order ends that was overtaken", call))
 }

@@ -171,11 +171,15 @@ impl Shift<'_> {
             2 => log.voters([one, other]),
             _ => log.replicas(self.any(&[2, 3, 7])),
         };
+        // An archive without a vote waits a minute for a voter that may have what the leader has trimmed, also if its disk hangs.
+        let waits = self.crew.keep == ALL && self.has_trimmed && !self.with(Trouble::Hanging).is_empty();
+        self.crew.patience = if waits { MINUTE + PATIENCE } else { PATIENCE };
         let log = if is_backup {
             self.crew.does(node, "renewed: a backup is restored", log.restore())
         } else {
             self.crew.does(node, "opened: the log is", log.open())
         }?;
+        self.crew.patience = PATIENCE;
         self.crew.has(node, log);
         self.crew.compute(Some(node).filter(|_| self.has_state).as_slice(), OLD)
     }

@@ -65,7 +65,7 @@ impl Wishing<'_> {
     /// Waits for the answer; `None` if the status is so first. Fails when the log has ended. Dropping the future has no effect.
     pub async fn granted(&self, is: impl Fn(&Status) -> bool) -> Result<Option<Grant>, LogError> {
         let grant = |wishes: &Wishes| wishes.grants.get(&self.call).copied().filter(Option::is_some);
-        self.group.when(move |_, desk| if is(&desk.status) { Some(None) } else { grant(&desk.wishes) }).await
+        self.group.when(move |_, desk| grant(&desk.wishes).or_else(|| is(&desk.status).then_some(None))).await
     }
 }
 

@@ -5,9 +5,10 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::super::grants::Grants;
 use super::super::lag::Commits;
-use super::super::{MAX_MEMBERS, Place, Policy, Room, Saved, Site, Timeouts, placement};
-use super::{Grant, Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
+use super::super::{MAX_MEMBERS, Place, Policy, Room, Saved, Site, Stamp, Timeouts, Wish, placement};
+use super::{Grant, Message, Other, Phase, Replica, Replicated, Stand, Status, Told};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
 
@@ -39,6 +40,9 @@ pub(super) struct Standing {
     /// It has said that it cannot give this node its next record, and was told the same.
     pub starves: bool,
     pub told_starved: bool,
+    /// The wishes that this node has granted, and how many that one has said it has.
+    grants: Grants,
+    pub heard_grants: u64,
 }
 
 /// A node that should lead instead of this one.
@@ -82,8 +86,6 @@ pub(super) struct Steering {
     pub placed: Option<(u64, u64)>,
     /// In this term it leads because somebody asked for that.
     elected: u64,
-    /// Where its log ended when it last took a wish other than to hand over.
-    wished: u64,
     attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
@@ -188,6 +190,25 @@ impl Replicated {
         self.settle(now);
     }
 
+    /// Asks the leader for something, if there is one. [`Told::Granted`] may name the `call`, which is another number for each wish since this copy
+    /// was opened, and the same for a repetition.
+    pub fn wish(&mut self, now: Instant, call: u64, wish: Wish) {
+        // Its caller cannot know that yet.
+        let is_granted = self.told.iter().any(|told| matches!(told, Told::Granted(it, _) if *it == call));
+        let number = self.nonce().wrapping_add(call);
+        if let (Phase::Keeping(replica, _), false) = (&self.phase, is_granted) {
+            match replica.leader() {
+                Some(leader) if leader == self.me => self.grant(now, (leader, number), wish),
+                Some(leader) => {
+                    let grants = self.others.get(&leader).map_or(0, |it| it.standing.heard_grants);
+                    self.send(leader, &Message::Wish(Stamp { number, term: replica.term(), grants }, wish));
+                }
+                None => {}
+            }
+        }
+        self.settle(now);
+    }
+
     // --- what it hears
 
     /// The round trip to a node was measured.
@@ -203,33 +224,42 @@ impl Replicated {
         self.steering.placed = None;
     }
 
-    /// Somebody wants something of the leader. Who sees that nothing happened asks again.
-    pub(super) fn grant(&mut self, now: Instant, asker @ (from, _): Asker, wish: Wish) {
-        let Phase::Keeping(replica, _) = &self.phase else { return };
-        if !replica.is_leader() {
+    /// A wish has come, which may have been on its way for long. It must not undo what others were told since, in this term or in another one.
+    pub(super) fn wished(&mut self, now: Instant, from: EntityId, stamp: Stamp, wish: Wish) {
+        let (Phase::Keeping(replica, _), Some(other)) = (&self.phase, self.others.get_mut(&from)) else {
             return;
+        };
+        let is_in_term = stamp.term == replica.term() || planted!(WishOutlasts);
+        if is_in_term && (other.standing.grants.admits(stamp.number, stamp.grants) || planted!(WishUnfenced))
+        {
+            self.grant(now, (from, stamp.number), wish);
         }
-        // A wish can wait in its lane for as long as a cut lasts, and must not undo what others were told since. Lanes keep the order: its
-        // sender had not given up before that if it has acknowledged the newest list, and the record that confirms the last wish.
-        let last = replica.last().position;
-        let news = replica.kept.newest().0.max(last.min(self.steering.wished + 1));
-        let is_late = from != self.me && replica.lead.matched(&from) < Some(news);
+    }
+
+    /// Somebody wants something of the leader. Who sees that nothing happened asks again.
+    fn grant(&mut self, now: Instant, asker @ (from, number): Asker, wish: Wish) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
         // A hand-over that is under way would undo it.
-        let grant = replica.can_lead().is_ok().then(|| Grant::Taken(replica.term()));
+        let Ok(term) = replica.can_lead().map(|()| replica.term()) else { return };
         let is_so = match wish {
-            _ if is_late => return,
-            // One for a voter that is away is repeated for ever, and would shut out members that lag.
+            // A hand-over is not counted among the grants: it ends the term, or its caller asks again.
             Wish::Leader(node) if node != self.me => return self.elect(now, asker, node),
             Wish::Leader(_) => {
-                self.steering.stays_in(replica.term());
+                self.steering.stays_in(term);
                 true
             }
             Wish::Prefer(node) => self.prefer(now, node),
             Wish::Voters(voters) => self.name_voters(now, from, &voters),
         };
-        self.steering.wished = last;
-        if let Some(grant) = grant.filter(|_| is_so) {
-            self.granted(asker, grant);
+        if !is_so {
+            return;
+        }
+        // First: who hears the new count must not repeat this wish with it.
+        self.granted(asker, Grant::Taken(term));
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+            let count = other.standing.grants.add((*node == from).then_some(number));
+            let message = Message::Grants(count).bytes().into();
+            self.told.push_back(Told::Send { to: *node, link: other.link, message });
         }
     }
 
