@@ -243,6 +243,7 @@ bugs! {
     OverEarly: "a leader gives up as soon as its successor has a later term, before that can call for votes",
     WishUnfenced: "a leader carries out a wish that may be older than one which it has granted",
     WishOutlasts: "a leader carries out a wish that was said in an earlier term of its own",
+    TermUntold: "a learner that hears of a later term does not tell its leader, which waits for its answer",
     NoHeir: "a voter that is to go, and is still needed, gets no vote back when it has lost its files",
     JamUntaught: "a leader that can commit nothing does not learn from full voters what is committed",
     NoteOutlasts: "the note of a member that hands out no jobs any more still counts, so those that are done come again",

@@ -1,5 +1,6 @@
 //! Snapshots that were taken without records which can be read now: damaged ones that are back, and those that an older program did not know.
 
+use std::future::pending;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -71,7 +72,7 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     let is_better = Old(state).version() == F::VERSION
         && progress.through() <= log.inner().reached()
         && progress.skipped().all(|it| it.is_refused() || own.has_skipped(&it.positions))
-        && rt::first(would_miss::<F>(log, progress.next(), own), is_stuck(shelf)).await == Ok(Ok(false));
+        && would_miss::<F>(log, progress.next(), own).await == Ok(false);
     if !is_better {
         return tracing::warn!(
             fold = F::NAME,
@@ -85,14 +86,20 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     *found = [Some(Snapshot { log: log.inner().number(), ..theirs }), None];
 }
 
-/// Waits until some damaged records have not come from other members for too long.
-async fn is_stuck(shelf: &Shelf) {
-    while let Ok(then) = shelf.group.until(|status| !status.damaged.is_empty()).await {
-        let have_come = shelf.group.until(|now| !then.damaged.iter().any(|it| now.damaged.contains(it)));
+/// Waits until damaged records among these have not come from other members for too long.
+async fn is_stuck(shelf: Option<&Shelf>, positions: &Range<u64>) {
+    let is_among = |it: &&Range<u64>| it.start < positions.end && positions.start < it.end;
+    while let Some(Shelf { group, .. }) = shelf
+        && let Ok(then) = group.until(|status| status.damaged.iter().any(|it| is_among(&it))).await
+    {
+        let have_come =
+            group.until(|now| !then.damaged.iter().filter(is_among).any(|it| now.damaged.contains(it)));
         if rt::timeout(PATIENCE, have_come).await.is_err() {
             return;
         }
     }
+    // Its reader hears when the log ends.
+    pending().await
 }
 
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
@@ -127,7 +134,8 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     Ok(())
 }
 
-/// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`.
+/// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`, or have to
+/// wait for it.
 async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
     let is_lacking = |entry: &Entry| match entry {
         // It has had these, if only to refuse them. A new state would find a gap, and may end there.
@@ -144,7 +152,10 @@ async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Resul
             !reads::<F>(&record.value) && !progress.has_skipped(&(record.position..record.position + 1))
         }
     };
-    finds(log, from..progress.next(), is_lacking).await
+    let positions = from..progress.next();
+    rt::first(finds(log, positions.clone(), is_lacking), is_stuck(log.shelf(), &positions))
+        .await
+        .unwrap_or(Ok(true))
 }
 
 /// Or passes it over.

@@ -349,7 +349,9 @@ impl<F: Fold> Task<F> {
             self.pace.hurry();
         } else if let Some(folder) = &self.folder {
             let log = &self.shared.log;
-            let ((slots, newest), size, labels) = files::load::<F>(&*self.runtime, folder, log).await?;
+            // That may read the whole log, and wait for other members.
+            let loaded = rt::first(files::load::<F>(&*self.runtime, folder, log), self.life.recv()).await;
+            let ((slots, newest), size, labels) = loaded.map_err(|_| LogError::Closed)??;
             // Without any it cannot tell, but no version comes before the first.
             let is_updated = labels.iter().any(|it| it.version < F::VERSION)
                 || labels.is_empty() && F::VERSION > 1 && log.last() > 0;

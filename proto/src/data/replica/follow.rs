@@ -93,12 +93,17 @@ impl Replica {
 
     /// A later term began.
     pub(super) fn adopt(&mut self, term: u64, out: &mut Vec<Out>) {
+        // Its leader may lead on, and wait for an answer that will not come now. Who can stand tells it by asking for votes.
+        let is_mute =
+            !(self.is_leader() || self.may_stand() && self.hears_majority() || planted!(TermUntold));
+        let leader = self.leader.filter(|_| is_mute);
         (self.kept.term, self.kept.vote, self.kept.leader, self.is_changed) = (term, 0, 0, true);
         (self.acked, self.owes_ack, self.owes_grant, self.votes) = (0, false, None, None);
         self.matched = if planted!(MatchedStays) { self.matched } else { 0 };
         if self.is_leader() {
             self.stop(out);
         }
+        leader.into_iter().for_each(|leader| self.say(leader, Say::Over, out));
         self.follow(None);
         self.read_again();
     }

@@ -437,9 +437,11 @@ impl Replica {
 
     pub(super) fn forked(&mut self, from: EntityId, replica: u64, ends: &[Place]) {
         let common = self.kept.outline.common(ends).map(|place| place.position);
+        // It has dropped records, and got them elsewhere. Without a batch it would not say ACK, and so submit nothing.
+        let flow = if common == Some(self.last().position) { Flow::Ask } else { Flow::Free };
         if let Some(progress) = self.copy_of(from, replica) {
             // Without a common place it begins with the base.
-            (progress.next, progress.flow) = (common.map_or(0, |position| position + 1), Flow::Free);
+            (progress.next, progress.flow) = (common.map_or(0, |position| position + 1), flow);
             progress.common = common;
         }
     }

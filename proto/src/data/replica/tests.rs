@@ -318,6 +318,25 @@ fn a_new_leader_does_not_say_that_a_member_lacks_the_records_that_they_share() {
 }
 
 #[test]
+fn a_member_that_says_fork_and_has_all_records_is_asked_again() {
+    let [.., mut leader] = states();
+    agree(&mut leader);
+    let ends = leader.kept.outline.ends();
+    let out = hear(&mut leader, 2, 0, Say::Fork { ends });
+    assert_eq!(told(&leader, 2, out), "leader BATCH");
+}
+
+#[test]
+fn a_follower_that_will_not_stand_tells_its_leader_of_a_later_term() {
+    for (is_unfit, said) in [(false, "follower"), (true, "follower OVER")] {
+        let [mut follower, ..] = states();
+        run(&mut follower, |it, out| it.handle(NOW, In::Unfit(is_unfit), out));
+        let out = hear(&mut follower, 2, 1, Say::Over);
+        assert_eq!(told(&follower, 1, out), said);
+    }
+}
+
+#[test]
 fn a_learner_that_is_always_a_moment_behind_gets_its_vote() {
     let [.., mut leader] = states();
     let listed = join(&mut leader, 4, &[(node(4), true)]);

@@ -517,6 +517,11 @@ impl Crew {
         self.programs[&node].log.clone().expect("the drill has opened it")
     }
 
+    /// The same, and its program keeps no handle.
+    pub fn takes(&mut self, node: u32) -> ReplicatedLog {
+        self.programs.get_mut(&node).and_then(|it| it.log.take()).expect("the drill has opened it")
+    }
+
     /// The log of a member, as the desk calls it.
     pub fn remote(&mut self, node: u32) -> Outcome<RemoteLog> {
         let (mesh, id) = (self.mesh(DESK)?, self.id(node));

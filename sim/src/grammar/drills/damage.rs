@@ -1,12 +1,12 @@
 //! Records or snapshots are damaged, or cannot be read for a while.
 
 use net_sdk::log::{Entry, Gone, Start};
-use net_sdk::{CallError, FoldError};
+use net_sdk::{CallError, FoldError, rt};
 
 use super::crew::{
     ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
-use super::tally::{self, Kind, LENIENT, OLD, Tally};
+use super::tally::{self, Kind, LENIENT, NEW, OLD, Tally};
 use crate::plan::DiskFault;
 
 /// The voters lose a record in the middle, and its position is the answer.
@@ -369,4 +369,27 @@ pub(super) fn read_from_afar(crew: &mut Crew) -> Outcome {
         Entry::Lost { positions: lost..lost + 1, why: Gone::Damaged },
     )?;
     crew.holds("kept: the next record", matches!(second, Entry::Record(it) if it.position == lost + 1))
+}
+
+/// The new program would try the refused record again, but its snapshot has one that only a voter can give which is away.
+pub(super) fn updated(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1, 2, 3, SPARE], &|log| log.replicas(4))?;
+    crew.compute(&[1], OLD)?;
+    ruin(crew, |crew| {
+        crew.appends(1, Kind::Bold, 0)?;
+        crew.agree(&[1], &[Kind::Bold])?;
+        crew.latest(SPARE).and_then(|_| crew.stops(SPARE))
+    })?;
+    if crew.case([false, true]) {
+        // It is given up while it waits, and holds the log no longer.
+        let (log, builder) = (crew.takes(1), crew.builder(1)?);
+        let again = crew.does(1, "closed: a log is, with a state that was given up", async move {
+            _ = rt::timeout(WATCH / 8, tally::open(log, NEW)).await;
+            rt::timeout(WATCH / 2, builder.open()).await
+        })?;
+        crew.holds("opened: the log is", again.is_ok())?;
+        again.into_iter().for_each(|log| crew.has(1, log));
+    }
+    crew.compute(&[1], NEW)?;
+    crew.agree(&[1], &[Kind::Bold])
 }

@@ -240,3 +240,25 @@ pub(super) fn hung_successor(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     crew.latest(1).map(drop)
 }
+
+/// A voter is cut off from the others just as it stands, so only that has the next term. A learner hears of it, and is fed all the same.
+pub(super) fn stray_term(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.trim(&VOTERS)?;
+    [1, 2].into_iter().for_each(|node| crew.world.link(3, node).config.cut = true);
+    let (log, id, term) = (crew.log(1), crew.id(3), crew.status(1)?.term);
+    crew.on(1, "error: a machine runs", async move { _ = rt::timeout(ms(100), log.elect(id)).await })?;
+    crew.world.partition(&[3], &[1, 2], true);
+    crew.world.run_for(WATCH)?;
+    let terms = [crew.status(1)?.term, crew.status(3)?.term];
+    crew.equal("error: only the successor has its term", terms, [term, term + 1])?;
+    // It asks that voter for what the leader has trimmed.
+    crew.keep = ALL;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    if crew.case([false, true]) {
+        crew.kills(3);
+    }
+    crew.appends(SPARE, Kind::Plain, 0).map(drop)
+}

@@ -243,6 +243,8 @@ const ALL: &[(&str, Drill)] = &[
     ("orders are given at a member that cannot write", orders::unwritten),
     ("an order that was given up reaches its leader two terms later", orders::outlasted),
     ("two orders are said again and again", orders::alternating),
+    ("a learner hears of a term that its leader does not know", leaders::stray_term),
+    ("an updated state meets a record that only a voter has which is away", damage::updated),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
