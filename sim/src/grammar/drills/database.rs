@@ -2,8 +2,10 @@
 
 use net_sdk::FoldError;
 use net_sdk::db::{Models, NetDb, Status};
+use net_sdk::fold::Fold;
+use net_sdk::log::Gone;
 
-use super::crew::{Crew, KEEP, Outcome, VOTERS};
+use super::crew::{ALL, Crew, KEEP, Outcome, VOTERS, WATCH};
 use crate::grammar::work::ms;
 
 /// What the database shows after so many steps of [`change`]; the last leaves it as it began.
@@ -119,4 +121,45 @@ pub(super) fn restored(crew: &mut Crew) -> Outcome {
         crew.on(2, "closed: a state is", async move { db.fold().close().await })?;
     }
     Ok(())
+}
+
+/// A change is gone for each reason that there is, and no snapshot has it. Damage costs that change, which is named. Behind records that were
+/// removed, no database opens: it would lack any number of rows.
+pub(super) fn lacking(crew: &mut Crew) -> Outcome {
+    let why = crew.case([Gone::Expired, Gone::Damaged]);
+    crew.found(if why == Gone::Expired { KEEP } else { ALL })?;
+    let (db, mut ids) = (opens(crew, 1)?, Vec::new());
+    for title in ["water", "prune the roses", "weed", "mow"] {
+        let db = db.clone();
+        let call = async move { db.tasks().create(title).await };
+        ids.push(crew.does(1, "available: a change is made", call)?);
+        // So that no commit has two of them.
+        crew.world.run_for(WATCH / 8)?;
+    }
+    crew.on(1, "closed: a state is", async move { db.fold().close().await })?;
+    if why == Gone::Damaged {
+        for node in VOTERS {
+            crew.closes(node)?;
+            crew.damages(node, b"prune the roses")?;
+        }
+        crew.open(&VOTERS)?;
+        let (db, latest) = (opens(crew, 3)?, crew.latest(3)?);
+        let found = crew.does(3, "state: it goes on", async move {
+            let state = db.fold().through(latest).await?;
+            let skipped = Vec::from_iter(state.skipped().flat_map(|it| it.positions.clone()));
+            Ok::<_, FoldError>((shown(&state), skipped))
+        })?;
+        return crew.equal("lost: damage costs one change", found, ("water weed mow".into(), vec![ids[1]]));
+    }
+    crew.latest(1)?;
+    let log = crew.log(1);
+    crew.on(1, "error: a machine runs", async move { log.forget_fold(Models::NAME) })?;
+    crew.trim(&VOTERS)?;
+    // Then it has no records in memory.
+    crew.stops(3)?;
+    crew.open(&[3])?;
+    let log = crew.log(3);
+    crew.fails(3, "state: a database comes too late", async move { NetDb::on(&log).await }, |it| {
+        matches!(it, FoldError::Gap { why: Gone::Expired, .. })
+    })
 }

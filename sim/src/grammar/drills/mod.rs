@@ -245,6 +245,9 @@ const ALL: &[(&str, Drill)] = &[
     ("two orders are said again and again", orders::alternating),
     ("a learner hears of a term that its leader does not know", leaders::stray_term),
     ("an updated state meets a record that only a voter has which is away", damage::updated),
+    ("a database lacks a change, for each reason that there is", database::lacking),
+    ("each kind of member closes the log while a record is on its way", sweeps::closings),
+    ("events are in doubt twice, and only once in the log", events::doubted_twice),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

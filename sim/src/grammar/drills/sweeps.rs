@@ -3,10 +3,11 @@
 use std::pin::Pin;
 
 use net_sdk::log::{LogError, ReplicaFailure};
-use net_sdk::{EntityId, RemoteLog, ReplicatedLog};
+use net_sdk::{EntityId, RemoteLog, ReplicatedLog, rt};
 
 use super::crew::{ALL, Crew, DESK, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
+use crate::grammar::work::ms;
 
 /// A commit begins so, and has its content so many bytes later.
 const MAGIC: &[u8] = b"nlg\x01";
@@ -98,4 +99,29 @@ pub(super) fn commits(crew: &mut Crew) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// A leader, a follower and a learner close the log, each at several moments of a record's way. Nothing is wrong, so it is confirmed.
+pub(super) fn closings(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    let has_condition = crew.case([false, true]);
+    for node in [1, 2, SPARE] {
+        for pause in [0, 1, 4, 16] {
+            crew.elects(1)?;
+            let (log, last, record) = (crew.log(node), crew.latest(node)?, crew.record(Kind::Plain, 0));
+            let bytes = record.clone();
+            let position = crew.does(node, "closed: `close` waits for what was appended", async move {
+                let receipt = if has_condition { log.append_if(last, bytes) } else { log.append(bytes) }?;
+                rt::sleep(ms(pause)).await;
+                log.close().await;
+                receipt.await
+            })?;
+            crew.confirms(Kind::Plain, record, position)?;
+            crew.closes(node)?;
+            crew.open(&[node])?;
+        }
+    }
+    crew.latest(3)?;
+    crew.has_all(3)
 }
