@@ -717,27 +717,24 @@ impl ReplicatedLog {
         if is_aim(&self.status()) {
             self.barrier().await?;
         }
-        let call = || self.group.wishing(Wish::Voters(voters.clone()));
-        let mut grant = self.until_granted(&call()?, is_aim).await?;
-        // It may have been so before. Only a grant of the present leader rules out the wishes that were given up.
-        loop {
-            self.barrier().await?;
-            let status = self.status();
-            if grant == Some(Grant::Taken(status.term)) || !is_aim(&status) {
-                break;
-            }
-            grant = self.until_granted(&call()?, |status| !is_aim(status)).await?;
-        }
+        let call = self.group.wishing(Wish::Voters(voters.clone()))?;
+        // Also if it is so already: that rules out the wishes that were given up.
+        call.say();
+        self.until_granted(&call, is_aim).await?;
         let is_done =
             |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote && !it.has_lost_vote);
-        let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
-        if is_aim(&status) && is_done(&status) {
-            self.until_fetched(&status).await?;
-            return self.check_archives().await;
+        loop {
+            let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
+            if !is_aim(&status) {
+                let why = "they were changed again meanwhile, or the leader was: look at the status, and call again";
+                return Err(LogError::Members(why.into()));
+            }
+            if call.granted(|_| true).await?.is_some() {
+                self.until_fetched(&status).await?;
+                return self.check_archives().await;
+            }
+            self.until_granted(&call, |status| !is_aim(status)).await?;
         }
-        Err(LogError::Members(
-            "they were changed again meanwhile, or the leader was: look at the status, and call again".into(),
-        ))
     }
 
     /// Waits until a majority of the voters in this status is known to have the snapshots that it needs. One that is not heard may lack any.
@@ -787,22 +784,21 @@ impl ReplicatedLog {
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.
     /// It keeps the lead until it fails, or this or [`Self::prefer`] is called again.
     ///
-    /// `Ok`: it has led at some moment of this call. That waits while there is no majority, that node cannot be reached, or its disk is full or hangs. If the
+    /// `Ok`: it has led at some moment of this call. That waits while there is no majority, that node cannot be reached, or it does not lead and its disk is full or hangs. If the
     /// future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         let is_unable = |status: &Status| status.voters().all(|voter| voter != node);
         loop {
             let call = self.group.wishing(Wish::Leader(node))?;
             match self.until_granted(&call, is_unable).await? {
-                Some(Grant::Moved(term)) => {
+                Some(Grant::Moved(term) | Grant::Taken(term)) => {
                     return self.until(|now| now.term >= term && now.leader.is_some()).await.map(drop);
                 }
-                Some(Grant::Taken(term)) if self.lasts(term).await? => return Ok(()),
                 // A copy that catches up passes through old lists.
                 None if is_unable(&self.agreed(|_| true).await?) => {
                     return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
                 }
-                Some(Grant::Taken(_)) | None => {}
+                None => {}
             }
         }
     }
@@ -811,7 +807,7 @@ impl ReplicatedLog {
     /// also after restarts, until that node is to lose its vote: by [`Self::members`], or as it steps aside.
     ///
     /// `Ok`: that is committed, and the lead moves within seconds; after up to three minutes if that node was preferred already, and the leader has
-    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority; and, though it takes effect, while this node's disk is full or hangs.
+    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority; and, though it takes effect, while this node lags, as when its disk is full or hangs.
     /// If the future is dropped, it may still come about. Calls that are under way together have no order.
     pub async fn prefer(&self, node: impl Into<Option<EntityId>>) -> Result<(), LogError> {
         let node = node.into();
@@ -821,8 +817,8 @@ impl ReplicatedLog {
         loop {
             let call = self.group.wishing(Wish::Prefer(node))?;
             match self.until_granted(&call, |now| unable(now).is_some()).await? {
-                Some(Grant::Taken(term)) if self.lasts(term).await? => return Ok(()),
-                Some(_) => {}
+                // So that its own status shows it.
+                Some(_) => return self.latest().await.map(drop),
                 None => {
                     if let Some(node) = unable(&self.agreed(|_| true).await?) {
                         return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
@@ -830,13 +826,6 @@ impl ReplicatedLog {
                 }
             }
         }
-    }
-
-    /// Whether a further record is committed in this term. Else its leader may have been replaced before it granted a wish, or the next one
-    /// have taken that back.
-    async fn lasts(&self, term: u64) -> Result<bool, LogError> {
-        self.barrier().await?;
-        Ok(self.status().term == term)
     }
 
     /// A status of which this holds, once its list of members is committed. That is the newest list, which another leader may take back,

@@ -17,6 +17,8 @@ use crate::rt;
 
 /// How long the other members of a replicated log are waited for. Whether a voter that is away has the records, nobody can say.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The same for a damaged record, if a state would stay without others for want of it: two members may let their turns pass.
+const SEARCH: Duration = Duration::from_secs(12);
 /// So many ranges of unreadable records are tried again, each at the cost of a read. Those of a newer program are the newest.
 const RETRIED: usize = 16;
 
@@ -39,7 +41,8 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     let is_earlier = version == Old(&own.state).version()
         && own.progress.skipped().any(|skipped| skipped.positions.end > next)
         && theirs.progress.skipped().all(|it| it.is_refused() || own.progress.has_skipped(&it.positions));
-    let is_better = version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress).await?;
+    let is_better =
+        version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress, SEARCH).await?;
     // Its maker may have gone back to an older program before this member did.
     let is_short = theirs
         .progress
@@ -72,7 +75,7 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     let is_better = Old(state).version() == F::VERSION
         && progress.through() <= log.inner().reached()
         && progress.skipped().all(|it| it.is_refused() || own.has_skipped(&it.positions))
-        && would_miss::<F>(log, progress.next(), own).await == Ok(false);
+        && would_miss::<F>(log, progress.next(), own, PATIENCE).await == Ok(false);
     if !is_better {
         return tracing::warn!(
             fold = F::NAME,
@@ -86,15 +89,15 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     *found = [Some(Snapshot { log: log.inner().number(), ..theirs }), None];
 }
 
-/// Waits until damaged records among these have not come from other members for too long.
-async fn is_stuck(shelf: Option<&Shelf>, positions: &Range<u64>) {
+/// Waits until damaged records among these have not come from other members for so long.
+async fn is_stuck(shelf: Option<&Shelf>, positions: &Range<u64>, patience: Duration) {
     let is_among = |it: &&Range<u64>| it.start < positions.end && positions.start < it.end;
     while let Some(Shelf { group, .. }) = shelf
         && let Ok(then) = group.until(|status| status.damaged.iter().any(|it| is_among(&it))).await
     {
         let have_come =
             group.until(|now| !then.damaged.iter().filter(is_among).any(|it| now.damaged.contains(it)));
-        if rt::timeout(PATIENCE, have_come).await.is_err() {
+        if rt::timeout(patience, have_come).await.is_err() {
             return;
         }
     }
@@ -122,7 +125,7 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         }
     }
     let Some(newest) = newest else { return Ok(()) };
-    if would_miss::<F>(log, from, newest).await? {
+    if would_miss::<F>(log, from, newest, SEARCH).await? {
         tracing::warn!(
             fold = F::NAME,
             "skipped records may be readable now, but the state stays without them: it has others that are lost, or cannot be read any more"
@@ -135,8 +138,13 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
 }
 
 /// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`, or have to
-/// wait for it.
-async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
+/// wait for it longer than that.
+async fn would_miss<F: Fold>(
+    log: &Log,
+    from: u64,
+    progress: &Progress,
+    patience: Duration,
+) -> Result<bool, LogError> {
     let is_lacking = |entry: &Entry| match entry {
         // It has had these, if only to refuse them. A new state would find a gap, and may end there.
         Entry::Lost { positions, why: Gone::Damaged }
@@ -153,7 +161,7 @@ async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Resul
         }
     };
     let positions = from..progress.next();
-    rt::first(finds(log, positions.clone(), is_lacking), is_stuck(log.shelf(), &positions))
+    rt::first(finds(log, positions.clone(), is_lacking), is_stuck(log.shelf(), &positions, patience))
         .await
         .unwrap_or(Ok(true))
 }

@@ -357,7 +357,7 @@ async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityI
         tracing::warn!(log = %group.name(), %by, committed, "a replicated log is to go on from this copy alone");
         let attempt = move || async move {
             if group.status().is_full {
-                return Err("the disk of this copy is full: make room. This order or an earlier one may take effect then, so recover no other copy".into());
+                return Err("the disk of this copy is full: make room, or stop its program and recover the folder. This order or an earlier one may take effect then, so recover no other copy".into());
             }
             shelf.recover(old).await?;
             pause(mesh, AGAIN).await;

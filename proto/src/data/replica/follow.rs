@@ -29,7 +29,7 @@ impl Replica {
             }
             return;
         }
-        if term == self.kept.term + 1 && say == Say::Over && self.lead.stays_for(from) {
+        if term == self.kept.term + 1 && say == Say::Over && self.lead.stays_for_successor() {
             return;
         }
         if term > self.kept.term {

@@ -58,10 +58,10 @@ impl Lead {
         true
     }
 
-    /// This node says that the term is over. Whether it is the successor, which has had LEAD: it still writes its vote, and the others would
-    /// elect somebody else if they heard now that nobody leads.
-    pub fn stays_for(&mut self, node: EntityId) -> bool {
-        let moving = self.moving.as_mut().filter(|it| it.to == node && it.stage != Stage::CatchesUp);
+    /// A node says that the term is over. Whether a successor has had LEAD, and so has told it that, or is that node: it still writes its
+    /// vote, and the others would elect somebody else if they heard now that nobody leads.
+    pub fn stays_for_successor(&mut self) -> bool {
+        let moving = self.moving.as_mut().filter(|it| it.stage != Stage::CatchesUp);
         moving.filter(|_| !planted!(OverEarly)).map(|it| it.has_ended_term = true).is_some()
     }
 
@@ -496,7 +496,7 @@ impl Replica {
     }
 
     /// The position of the newest list, or of the first record of this term if that is behind it.
-    fn listed(&self) -> u64 {
+    pub(super) fn listed(&self) -> u64 {
         self.lead.begins.max(self.kept.newest().0)
     }
 

@@ -939,6 +939,7 @@ impl Replicated {
             self.report_lost(now);
             self.lead(now);
             self.watch_reads(now);
+            self.answer_wishes();
             self.steer(now);
             self.report_takers(now);
             moved |= !self.out.is_empty();

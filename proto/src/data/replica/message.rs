@@ -78,7 +78,7 @@ impl Stamp {
 /// A leader's word that it has carried out a wish, so that a repetition could only undo a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grant {
-    /// The leader of this term has. It may have been replaced unawares: that is ruled out once a later record is committed in this term.
+    /// The leader of this term has. It had not been replaced then, and its list of that moment is committed.
     Taken(u64),
     /// The lead has gone to the voter that was asked for, in this term.
     Moved(u64),

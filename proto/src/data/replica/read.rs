@@ -39,6 +39,8 @@ pub(super) struct Reads {
     /// Of each node the number of its newest one, and the round that it has begun.
     waiting: BTreeMap<EntityId, (u64, u64)>,
     checks: BTreeMap<EntityId, Check>,
+    /// The leader itself waits for a round that it has [begun](Replica::check_lead).
+    pub is_wanted: bool,
 }
 
 /// How far a voter is. It gets no CHECK before it has answered the last one, so none pile up for one that is slow.
@@ -119,18 +121,32 @@ impl Replica {
         }
     }
 
-    /// The leader answers what a majority has echoed, and checks for the rest.
-    pub(super) fn serve_reads(&mut self, out: &mut Vec<Out>) {
-        // Before that it does not know how far earlier leaders have committed.
-        if self.lead.reads.waiting.is_empty() || self.committed < self.lead.begins && !planted!(ReadEarly) {
-            return;
-        }
+    /// The leader finds out whether it has been replaced by now: it has not, once the round that this returns is [echoed](Self::echoed).
+    pub(super) fn check_lead(&mut self, now: Instant, out: &mut Vec<Out>) -> u64 {
+        let round = self.lead.reads.round + 1;
+        (self.lead.reads.round, self.lead.reads.is_wanted) = (round, true);
+        self.settle(now, out);
+        round
+    }
+
+    /// The newest round that a majority has echoed.
+    pub(super) fn echoed(&self) -> u64 {
         let Reads { round, checks, .. } = &self.lead.reads;
         let echoed = |voter: &Member| match checks.get(&voter.node) {
             _ if voter.replica == self.kept.replica || planted!(ReadUnchecked) => *round,
             check => check.filter(|it| it.replica == voter.replica).map_or(0, |it| it.echoed),
         };
-        let (round, over) = (*round, self.of_majority(self.members().voters().map(echoed)));
+        self.of_majority(self.members().voters().map(echoed))
+    }
+
+    /// The leader answers what a majority has echoed, and checks for the rest.
+    pub(super) fn serve_reads(&mut self, out: &mut Vec<Out>) {
+        let is_wanted = self.lead.reads.is_wanted || !self.lead.reads.waiting.is_empty();
+        // Before that it does not know how far earlier leaders have committed.
+        if !is_wanted || self.committed < self.lead.begins && !planted!(ReadEarly) {
+            return;
+        }
+        let (round, over) = (self.lead.reads.round, self.echoed());
         for (node, (number, begun)) in core::mem::take(&mut self.lead.reads.waiting) {
             if begun > over {
                 self.lead.reads.waiting.insert(node, (number, begun));

@@ -440,7 +440,7 @@ fn a_successor_that_catches_up_at_the_last_moment_has_a_round_to_answer() {
 
 #[test]
 fn a_leader_gives_way_to_the_term_of_its_successor_only_when_the_hand_over_ends() {
-    for (from, has_all, stays) in [(1, true, true), (1, false, false), (2, true, false)] {
+    for (from, has_all, stays) in [(1, true, true), (1, false, false), (2, true, true), (2, false, false)] {
         let [.., mut leader] = states();
         let (term, durable) = (leader.term(), leader.last().position - u64::from(!has_all));
         leader.hand_over(NOW, NODES[1], &mut Vec::new()).expect("it votes");

@@ -262,3 +262,27 @@ pub(super) fn stray_term(crew: &mut Crew) -> Outcome {
     }
     crew.appends(SPARE, Kind::Plain, 0).map(drop)
 }
+
+/// A learner asks the successor for old records, and so hears of the next term while that still writes its vote.
+pub(super) fn overheard(crew: &mut Crew) -> Outcome {
+    let calls = crew.begin_to_open(&[2], &|log| log)?;
+    crew.keep = KEEP;
+    crew.open(&[1, 3])?;
+    crew.have_opened(&[2], &calls)?;
+    crew.elects(1)?;
+    crew.keep = ALL;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.closes(SPARE)?;
+    (0..2).try_for_each(|_| crew.trim(&[1, 3]))?;
+    let slow = DiskFault::Slow(ms(crew.case([300, 400])));
+    crew.folder(2, RECORDS).worsen(0, &slow);
+    crew.world.run_for(WATCH)?;
+    let (log, successor, id, term) = (crew.log(1), crew.log(2), crew.id(2), crew.status(1)?.term);
+    let call = crew.begins(1, async move { log.elect(id).await });
+    crew.world.eventually(PATIENCE, "asked: the successor stands", |_| successor.status().term > term)?;
+    let calls = crew.begin_to_open(&[SPARE], &|log| log.learner())?;
+    crew.succeeds("asked: a voter is elected", &call)?;
+    let now = crew.status(2)?.term;
+    crew.equal("asked: a hand-over takes one term", now, term + 1)?;
+    crew.have_opened(&[SPARE], &calls)
+}

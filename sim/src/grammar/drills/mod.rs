@@ -248,6 +248,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a database lacks a change, for each reason that there is", database::lacking),
     ("each kind of member closes the log while a record is on its way", sweeps::closings),
     ("events are in doubt twice, and only once in the log", events::doubted_twice),
+    ("a member catches up through the list of its own order", orders::relived),
+    ("a learner fetches records from a successor that writes its vote", leaders::overheard),
+    ("a successor stands after its hand-over was given up", orders::lapsed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -453,9 +453,41 @@ pub(super) fn unwritten(crew: &mut Crew) -> Outcome {
     crew.appends(1, Kind::Plain, 1 << 20)?;
     Order::Prefer(Some(1)).is_done(crew, 1)?;
     Order::Elect(2).is_done(crew, 3)?;
-    let order = Order::Prefer(None);
-    let _call = order.begins(crew, 3, false)?;
-    order.shows(crew, 2, "asked: an order reaches the leader")
+    // Its own effect ends the term in which it was granted, and its caller still waits.
+    let call = Order::Prefer(Some(1)).begins(crew, 3, false)?;
+    let id = crew.id(1);
+    crew.shows(2, "asked: an order reaches the leader", PATIENCE, &|it| it.leader == Some(id))?;
+    Order::Prefer(None).is_done(crew, 1)?;
+    crew.folder(3, RECORDS).mend(0);
+    crew.folder(3, RECORDS).go_on();
+    crew.succeeds("asked: an order ends that was overtaken", &call)?;
+    crew.world.run_for(WATCH)?;
+    Order::Prefer(None).shows(crew, 1, "asked: no order is carried out twice")
+}
+
+/// A member has seen its change begin, and then lags. As it catches up it has a later term and its own list for a moment.
+pub(super) fn relived(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE, 5])?;
+    crew.elects(1)?;
+    crew.latest(5)?;
+    let (early, late) = (Order::Members(vec![1, 2, SPARE]), Order::Members(VOTERS.into()));
+    let (call, log, id) = (early.begins(crew, 5, false)?, crew.log(5), crew.id(SPARE));
+    let has_begun = |_: &_| log.status().members.iter().any(|it| it.node == id && it.is_to_vote);
+    crew.world.eventually(PATIENCE, "asked: an order reaches the leader", has_begun)?;
+    crew.folder(5, RECORDS).stall();
+    let is_cut = crew.case([false, true]);
+    crew.cuts(5, is_cut);
+    crew.world.run_for(WATCH / 2)?;
+    crew.elects(2)?;
+    (0..20).try_for_each(|_| crew.appends(2, Kind::Plain, 0).map(drop))?;
+    late.is_done(crew, 2)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(5, RECORDS).go_on();
+    crew.cuts(5, false);
+    _ = crew.ends("asked: an order ends that was overtaken", &call)?;
+    crew.world.run_for(WATCH)?;
+    late.shows(crew, 2, "asked: no order is carried out twice")
 }
 
 /// One that was given up reaches its leader when that has been away from the lead, and has granted nothing since.
@@ -499,4 +531,20 @@ pub(super) fn alternating(crew: &mut Crew) -> Outcome {
     crew.equal("asked: no order is carried out twice", committed, before)?;
     deafens(crew, false);
     calls.iter().try_for_each(|call| crew.succeeds("asked: an order ends that was overtaken", call))
+}
+
+/// The successor of a call that was given up stands still, with LEAD before it. It goes on after a later order for what is so already.
+pub(super) fn lapsed(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    Order::Prefer(Some(1)).is_done(crew, 1)?;
+    crew.elects(1)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.world.pause(2);
+    let (log, id) = (crew.log(1), crew.id(2));
+    crew.on(1, "error: a machine runs", async move { _ = rt::timeout(ms(100), log.elect(id)).await })?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.case([Order::Prefer(Some(1)), Order::Elect(1)].each_ref()).clone().is_done(crew, 1)?;
+    crew.world.resume(2);
+    crew.world.run_for(4 * WATCH)?;
+    Order::Elect(1).shows(crew, 3, "asked: an order that was given up undoes no later one")
 }

@@ -35,7 +35,12 @@ const PROMISES: [(&str, bool, Promise); 10] = [
     }),
     ("barrier", false, |log, _, _| call(async move { log.barrier().await })),
     ("prefer", false, |log, _, ids| call(async move { log.prefer(ids[0]).await })),
-    ("prefer, once more", false, |log, _, ids| call(async move { log.prefer(ids[0]).await })),
+    ("prefer, beside one that is not committed", false, |log, _, ids| {
+        call(async move {
+            _ = rt::timeout(WATCH / 32, log.prefer(ids[1])).await;
+            log.prefer(ids[1]).await
+        })
+    }),
     ("members", false, |log, _, ids| call(async move { log.members(ids).await })),
     ("members, once more", false, |log, _, ids| call(async move { log.members(ids).await })),
     ("append", true, |_, log, _| call(async move { log.append_all(&records()).await })),

@@ -1,13 +1,15 @@
 //! What a log decides by itself: who votes, and who leads. Nothing here bears on what is committed; it only asks for the changes that
 //! anybody may ask for.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
 use super::super::grants::Grants;
 use super::super::lag::Commits;
-use super::super::{MAX_MEMBERS, Place, Policy, Room, Saved, Site, Stamp, Timeouts, Wish, placement};
+use super::super::{
+    MAX_MEMBERS, Members, Place, Policy, Room, Saved, Site, Stamp, Timeouts, Wish, placement,
+};
 use super::{Grant, Message, Other, Phase, Replica, Replicated, Stand, Status, Told};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
@@ -20,6 +22,8 @@ const DOUBLINGS: u32 = 6;
 const CALM: Duration = Duration::from_secs(600);
 /// For so long a hand-over that was asked for in vain counts for the next one.
 const REMEMBERED: Duration = Duration::from_secs(60);
+/// So many wishes wait for a majority at most. Others are said again.
+const UNANSWERED: usize = 1_024;
 /// A node is nearer if it saves so much, and a quarter of the leader's time.
 const GAIN: Duration = Duration::from_millis(5);
 /// A leader whose disk is so far behind what the others have committed is worse than they are.
@@ -57,6 +61,15 @@ struct Successor {
 /// Who has said a wish, and its number.
 type Asker = (EntityId, u64);
 
+/// A wish that was carried out in this term. It is granted when a majority has echoed that round, and has the log up to that position.
+#[derive(Clone, Copy, Debug)]
+struct Taken {
+    asker: Asker,
+    term: u64,
+    round: u64,
+    position: u64,
+}
+
 /// The last hand-over that somebody asked for, until that node leads.
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
@@ -86,6 +99,9 @@ pub(super) struct Steering {
     pub placed: Option<(u64, u64)>,
     /// In this term it leads because somebody asked for that.
     elected: u64,
+    taken: VecDeque<Taken>,
+    /// Where its log ended in its last hand-over.
+    let_go: Option<Place>,
     attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
@@ -237,13 +253,16 @@ impl Replicated {
     }
 
     /// Somebody wants something of the leader. Who sees that nothing happened asks again.
-    fn grant(&mut self, now: Instant, asker @ (from, number): Asker, wish: Wish) {
+    fn grant(&mut self, now: Instant, asker @ (from, _): Asker, wish: Wish) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         // A hand-over that is under way would undo it.
         let Ok(term) = replica.can_lead().map(|()| replica.term()) else { return };
+        let taken = &self.steering.taken;
         let is_so = match wish {
+            _ if taken.iter().any(|it| it.asker == asker) => return,
             // A hand-over is not counted among the grants: it ends the term, or its caller asks again.
             Wish::Leader(node) if node != self.me => return self.elect(now, asker, node),
+            _ if taken.len() >= UNANSWERED => return,
             Wish::Leader(_) => {
                 self.steering.stays_in(term);
                 true
@@ -251,15 +270,43 @@ impl Replicated {
             Wish::Prefer(node) => self.prefer(now, node),
             Wish::Voters(voters) => self.name_voters(now, from, &voters),
         };
-        if !is_so {
-            return;
+        let (Phase::Keeping(replica, _), true) = (&mut self.phase, is_so) else { return };
+        // LEAD of a hand-over in vain may still arrive. Only a record behind it makes that successor lose.
+        let behind = self.steering.let_go.filter(|it| it.term == term).map_or(0, |it| it.position + 1);
+        let behind = if planted!(LeadUnfenced) { 0 } else { behind };
+        if replica.last().position < behind {
+            let Members { aim, policy, .. } = replica.members().clone();
+            let Ok(()) = replica.set_aim(now, aim, policy, &mut self.out) else { return };
         }
-        // First: who hears the new count must not repeat this wish with it.
-        self.granted(asker, Grant::Taken(term));
-        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+        let (position, round) = (replica.listed().max(behind), replica.check_lead(now, &mut self.out));
+        self.steering.taken.push_back(Taken { asker, term, round, position });
+        self.count_grant(asker, |_| true);
+    }
+
+    /// For these members, which are told so.
+    fn count_grant(&mut self, (from, number): Asker, is_for: impl Fn(EntityId) -> bool) {
+        for (node, other) in self.others.iter_mut().filter(|(node, other)| other.is_up && is_for(**node)) {
             let count = other.standing.grants.add((*node == from).then_some(number));
             let message = Message::Grants(count).bytes().into();
             self.told.push_back(Told::Send { to: *node, link: other.link, message });
+        }
+    }
+
+    /// Grants the wishes that no later leader can overlook. Those of a lead that is over get no answer, and go to the next leader.
+    pub(super) fn answer_wishes(&mut self) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        let taken = &mut self.steering.taken;
+        taken.retain(|it| replica.is_leader() && it.term == replica.term());
+        let holds = |it: &&Taken| {
+            it.position <= replica.committed && it.round <= replica.echoed() || planted!(GrantUnchecked)
+        };
+        let count = taken.iter().take_while(holds).count();
+        let due = Vec::from_iter(taken.drain(..count));
+        replica.lead.reads.is_wanted = !taken.is_empty();
+        for Taken { asker, term, .. } in due {
+            self.granted(asker, Grant::Taken(term));
+            // Once more for its sender: a repetition may cross the answer.
+            self.count_grant(asker, |node| node == asker.0);
         }
     }
 
@@ -380,6 +427,9 @@ impl Replicated {
         } else if let Some(node) = better {
             let at = now + STEADY * (1 << steering.moves(now));
             steering.successor.get_or_insert(Successor { node, at, position: replica.committed });
+        }
+        if replica.lead.moving.is_some() {
+            steering.let_go = Some(replica.last());
         }
         match exchange {
             Some(Some(exchange)) => replica.exchange(now, exchange, &mut self.out),
