@@ -239,6 +239,11 @@ fn a_damaged_lineage_lets_no_stranger_in() {
     let said = [None, Some(0), Some(2)].map(|damaged| {
         let mut all = put_back_founder(1, u64::MAX);
         (0..130).for_each(|_| _ = put(&mut all, 0, "stray"));
+        // The two commits with a new lineage may have the vote, too. A list behind them writes that again.
+        write(&mut all, 1, 2);
+        for (host, log) in [0, 1].map(|host| (host, all.log(host))) {
+            all.on(host, async move { log.prefer(id(host)).await.expect("it votes") });
+        }
         all.run_for(secs(2));
         [0, 2].into_iter().for_each(|host| all.crash(host));
         if let Some(host) = damaged {

@@ -270,7 +270,11 @@ fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_b
     let mut all = Machines::new(&[""; 4]);
     open_to_trim(&mut all, 0..3);
     let log = all.log(0);
-    all.on(0, async move { log.elect(id(1)).await.expect("it leads") });
+    all.on(0, async move {
+        log.elect(id(1)).await.expect("it leads");
+        // With this the same batch fills both disks.
+        log.barrier().await.expect("all are there");
+    });
     let _first = fold(&mut all, 2);
     write(&mut all, 50);
     all.crash(2);

@@ -717,7 +717,7 @@ impl ReplicatedLog {
         if is_aim(&self.status()) {
             self.barrier().await?;
         }
-        let call = self.group.wishing(Wish::Voters(voters.clone()))?;
+        let mut call = self.group.wishing(Wish::Voters(voters.clone()))?;
         // Also if it is so already: that rules out the wishes that were given up.
         call.say();
         self.until_granted(&call, is_aim).await?;
@@ -733,7 +733,9 @@ impl ReplicatedLog {
                 self.until_fetched(&status).await?;
                 return self.check_archives().await;
             }
-            self.until_granted(&call, |status| !is_aim(status)).await?;
+            // It was so without this wish, or the answer is lost. Said again, that could undo a later one which this copy has not seen yet.
+            call = self.group.wishing(Wish::Voters(Vec::new()))?;
+            self.until_granted(&call, |_| false).await?;
         }
     }
 
@@ -850,11 +852,14 @@ impl ReplicatedLog {
         call: &Wishing<'_>,
         is: impl Fn(&Status) -> bool,
     ) -> Result<Option<Grant>, LogError> {
+        // Of two wishes that cross, one is refused. So no two nodes keep in step, nor one with a program that gives orders on a tick.
+        let mut jitter = self.mesh.id().0.into_iter().cycle();
         loop {
             if !is(&self.status()) {
                 call.say();
             }
-            if let Ok(grant) = rt::first(call.granted(&is), pause(&self.mesh, AGAIN)).await {
+            let time = AGAIN / 2 + AGAIN * jitter.next().map_or(0, u32::from) / 256;
+            if let Ok(grant) = rt::first(call.granted(&is), pause(&self.mesh, time)).await {
                 return grant;
             }
         }

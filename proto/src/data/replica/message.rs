@@ -45,7 +45,7 @@ const GRANTS: u8 = 34;
 /// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it gets a [`Grant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// These nodes are to vote, and no others.
+    /// These nodes are to vote, and no others. Without any it changes nothing, and only rules out the wishes that are older.
     Voters(Vec<EntityId>),
     /// This voter is to lead.
     Leader(EntityId),

@@ -312,8 +312,20 @@ impl Snapshots {
 
     /// Whether any copy is known to have a snapshot.
     pub fn has_any(&self) -> bool {
+        self.anywhere().next().is_some()
+    }
+
+    fn anywhere(&self) -> impl Iterator<Item = &Saved> {
         let all = self.own.iter().chain(self.heard.values()).chain(self.away.values());
-        all.flatten().any(|saved| saved.covers() > 0)
+        all.flatten().filter(|saved| saved.covers() > 0)
+    }
+
+    /// Whether a node has no fold, and has not heard of one that has a snapshot. It says then that it lacks nothing.
+    pub fn is_unaware(&self, node: &EntityId) -> bool {
+        let list = self.heard.get(node).filter(|list| list.iter().all(|it| it.form == Form::Forgotten));
+        let misses =
+            |list: &Vec<Saved>| self.anywhere().any(|saved| list.iter().all(|it| it.name != saved.name));
+        list.is_some_and(misses) && !planted!(BlankCounted)
     }
 
     /// What others hold that replaces what this copy does.

@@ -82,7 +82,7 @@ pub struct Status {
     /// it has removed. One disk may be all that such a state has. That passes once it is open on a member that has what it needs.
     pub fragile_folds: Vec<String>,
     /// The members that need a snapshot for records which they do not have, and have heard of a member that holds one, or all the records; or have not said
-    /// yet what they hold. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
+    /// yet what they hold, or know of no fold though one has a snapshot. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
     /// The members without a vote that keep everything, and have old records which every voter lacks that is to do the same, if there is such
     /// a voter. These records are lost with them. Among this one and those that it can talk to, but for those that want no vote. A voter that is

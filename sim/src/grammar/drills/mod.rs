@@ -251,6 +251,8 @@ const ALL: &[(&str, Drill)] = &[
     ("a member catches up through the list of its own order", orders::relived),
     ("a learner fetches records from a successor that writes its vote", leaders::overheard),
     ("a successor stands after its hand-over was given up", orders::lapsed),
+    ("a voter is back that has never heard of the state", trimmed::unaware),
+    ("two members name the same voters at once", orders::same_voters),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -548,3 +548,25 @@ pub(super) fn lapsed(crew: &mut Crew) -> Outcome {
     crew.world.run_for(4 * WATCH)?;
     Order::Elect(1).shows(crew, 3, "asked: an order that was given up undoes no later one")
 }
+
+/// Two members name the same voters at once, and the far one is refused. It lags when a later order is carried out, and does not say its own again.
+pub(super) fn same_voters(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE, 5])?;
+    crew.elects(1)?;
+    (0..5).for_each(|node| crew.world.set_links(node, 5, &LinkConfig::delay(ms(50))));
+    let (early, late) = (Order::Members(vec![1, 2, SPARE]), Order::Members(VOTERS.into()));
+    crew.world.run_for(WATCH / 2)?;
+    let call = early.begins(crew, 5, false)?;
+    early.is_done(crew, 1)?;
+    let time = ms(crew.rng.range(100, 400));
+    crew.world.run_for(time)?;
+    crew.folder(5, RECORDS).stall();
+    (0..12).try_for_each(|_| crew.appends(1, Kind::Plain, 500 << 10).map(drop))?;
+    late.is_done(crew, 1)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(5, RECORDS).go_on();
+    _ = crew.ends("asked: an order ends that was overtaken", &call)?;
+    crew.world.run_for(WATCH)?;
+    late.shows(crew, 1, "asked: an order that was seen done undoes no later one")
+}

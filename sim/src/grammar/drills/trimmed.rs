@@ -5,6 +5,7 @@ use net_sdk::log::{Entry, LogError, Refused, Stall, Start};
 use super::crew::{
     ALL, Crew, DESK, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
+use super::orders::Order;
 use super::tally::{Kind, OLD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -284,4 +285,25 @@ pub(super) fn at_base(crew: &mut Crew) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// A voter comes back that has never heard of the state, and says that it lacks nothing. Another one has lost its snapshot.
+pub(super) fn unaware(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.kills(3);
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1, 2])?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.kills(2);
+    crew.removes(2, SNAPSHOTS, "");
+    crew.folder(1, SNAPSHOTS).stall();
+    crew.open(&[2])?;
+    crew.world.run_for(WATCH)?;
+    let is_remote = crew.case([false, true]);
+    let calls = [Order::Members(VOTERS.into()).begins(crew, 1, is_remote)?];
+    crew.world.run_for(WATCH)?;
+    let _opening = crew.begin_to_open(&[3], &|log| log)?;
+    crew.wait("state: no change is done while a majority lacks it", 3 * WATCH, &calls)
 }

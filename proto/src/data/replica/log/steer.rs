@@ -268,7 +268,7 @@ impl Replicated {
                 true
             }
             Wish::Prefer(node) => self.prefer(now, node),
-            Wish::Voters(voters) => self.name_voters(now, from, &voters),
+            Wish::Voters(voters) => voters.is_empty() || self.name_voters(now, from, &voters),
         };
         let (Phase::Keeping(replica, _), true) = (&mut self.phase, is_so) else { return };
         // LEAD of a hand-over in vain may still arrive. Only a record behind it makes that successor lose.

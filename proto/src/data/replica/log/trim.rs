@@ -232,7 +232,9 @@ impl Replicated {
     pub(super) fn without_snapshot(&self) -> Vec<EntityId> {
         let snapshots = &self.trimming.snapshots;
         let others = self.others.iter().filter(|(_, other)| other.is_up);
-        let others = others.map(|(node, other)| (*node, snapshots.has_heard(node).then_some(other.lacks.0)));
+        let others = others.map(|(node, other)| {
+            (*node, snapshots.has_heard(node).then(|| other.lacks.0 || snapshots.is_unaware(node)))
+        });
         let all = others.chain([(self.me, snapshots.own().map(|_| self.lacks_snapshot()))]);
         all.filter(|(_, lacks)| lacks.unwrap_or_else(|| snapshots.has_any())).map(|(node, _)| node).collect()
     }
