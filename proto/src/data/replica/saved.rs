@@ -312,19 +312,16 @@ impl Snapshots {
 
     /// Whether any copy is known to have a snapshot.
     pub fn has_any(&self) -> bool {
-        self.anywhere().next().is_some()
-    }
-
-    fn anywhere(&self) -> impl Iterator<Item = &Saved> {
         let all = self.own.iter().chain(self.heard.values()).chain(self.away.values());
-        all.flatten().filter(|saved| saved.covers() > 0)
+        all.flatten().any(|saved| saved.covers() > 0)
     }
 
-    /// Whether a node has no fold, and has not heard of one that has a snapshot. It says then that it lacks nothing.
+    /// Whether a node has no fold, and has not heard of one that has a snapshot. It says then that it lacks nothing. What only a member has
+    /// that is away does not count: nobody may ever get that.
     pub fn is_unaware(&self, node: &EntityId) -> bool {
+        let held = || self.own.iter().chain(self.heard.values()).flatten().filter(|saved| saved.covers() > 0);
         let list = self.heard.get(node).filter(|list| list.iter().all(|it| it.form == Form::Forgotten));
-        let misses =
-            |list: &Vec<Saved>| self.anywhere().any(|saved| list.iter().all(|it| it.name != saved.name));
+        let misses = |list: &Vec<Saved>| held().any(|saved| list.iter().all(|it| it.name != saved.name));
         list.is_some_and(misses) && !planted!(BlankCounted)
     }
 
