@@ -5,7 +5,7 @@
 
 use alloc::collections::VecDeque;
 
-/// The wishes that a node has granted, to anybody, while it had its present link with a member.
+/// The wishes that a node has taken, of anybody, while it had its present link with a member. Those of that member count once more with their answer.
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     count: u64,

@@ -58,7 +58,7 @@ impl Lead {
         true
     }
 
-    /// A node says that the term is over. Whether a successor has had LEAD, and so has told it that, or is that node: it still writes its
+    /// A node says that the term is over. Whether a successor has had LEAD, and so may be the cause: that still writes its
     /// vote, and the others would elect somebody else if they heard now that nobody leads.
     pub fn stays_for_successor(&mut self) -> bool {
         let moving = self.moving.as_mut().filter(|it| it.stage != Stage::CatchesUp);

@@ -117,7 +117,7 @@ pub enum Message {
     Wish(Stamp, Wish),
     /// The answer to the wish with this number.
     Granted(u64, Grant),
-    /// How many wishes the sender has granted, to anybody, while it had this link. Whenever that changes.
+    /// How many wishes the sender has taken while it had this link; those of the receiver count once more when they are granted. Whenever that changes.
     Grants(u64),
 }
 

@@ -188,30 +188,36 @@ pub(super) fn dropped(crew: &mut Crew) -> Outcome {
 }
 
 /// The leader has got the first one or not, and the member cannot tell. It is in the log once, before those that have waited behind it.
+/// Each seed has both.
 pub(super) fn doubted(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
-    crew.elects(1)?;
     let (_other, channel) = (open(crew, 2, MANY)?, open(crew, 3, MANY)?);
-    publish(crew, 3, &channel, 0..1)?;
-    crew.cuts(3, true);
-    crew.world.link(3, 1).config.cut = crew.case([true, false]);
-    for number in 1..4 {
-        let its = channel.clone();
-        crew.does(3, "events: one is published", async move { its.publish_bytes(CHANNEL, [number]) })?;
-        crew.world.run_for(WATCH / 16)?;
+    for (first, is_lost) in [0, 6].into_iter().zip(crew.case([[true, false], [false, true]])) {
+        crew.elects(1)?;
+        publish(crew, 3, &channel, first..first + 1)?;
+        let before = crew.status(3)?.unsure;
+        crew.cuts(3, true);
+        crew.world.link(3, 1).config.cut = is_lost;
+        for number in first + 1..first + 4 {
+            let its = channel.clone();
+            crew.does(3, "events: one is published", async move { its.publish_bytes(CHANNEL, [number]) })?;
+            crew.world.run_for(WATCH / 16)?;
+        }
+        // Else its lane would still bring that.
+        crew.kills(1);
+        crew.cuts(3, true);
+        crew.open(&[1])?;
+        crew.world.run_for(WATCH)?;
+        (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+        // Once it has read the snapshot, it sends all again that waits.
+        crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
+        crew.cuts(3, false);
+        crew.shows(3, "told: a record of a member is in doubt", PATIENCE, &|it| it.unsure > before)?;
+        publish(crew, 3, &channel, first + 4..first + 6)?;
+        crew.folder(3, SNAPSHOTS).mend(0);
+        come(crew, 0..first + 6)?;
     }
-    // Else its lane would still bring that.
-    crew.kills(1);
-    crew.cuts(3, true);
-    crew.open(&[1])?;
-    crew.world.run_for(WATCH)?;
-    (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
-    // Once it has read the snapshot, it sends all again that waits.
-    crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
-    crew.cuts(3, false);
-    crew.shows(3, "told: a record of a member is in doubt", PATIENCE, &|it| it.unsure > 0)?;
-    publish(crew, 3, &channel, 4..6)?;
-    come(crew, 0..6)
+    Ok(())
 }
 
 /// Workers elsewhere keep up, so a lender has nothing left by the time that it has to stop. Its own ones get no job until it is back.
@@ -334,36 +340,4 @@ pub(super) fn barred(crew: &mut Crew) -> Outcome {
     crew.names(&[1, 2])?;
     let may = may_publish(crew, NAMES[1])?;
     crew.holds("named: the refusal of a former voter counts no more", may)
-}
-
-/// A batch is in doubt twice: the leader has got one of them, and not the other. So each seed has both ways in which that can end.
-pub(super) fn doubted_twice(crew: &mut Crew) -> Outcome {
-    crew.found(KEEP)?;
-    let (_other, channel) = (open(crew, 2, MANY)?, open(crew, 3, MANY)?);
-    for (first, is_lost) in [0, 5].into_iter().zip(crew.case([[true, false], [false, true]])) {
-        crew.elects(1)?;
-        publish(crew, 3, &channel, first..first + 1)?;
-        let before = crew.status(3)?.unsure;
-        crew.cuts(3, true);
-        crew.world.link(3, 1).config.cut = is_lost;
-        for number in first + 1..first + 4 {
-            let its = channel.clone();
-            crew.does(3, "events: one is published", async move { its.publish_bytes(CHANNEL, [number]) })?;
-            crew.world.run_for(WATCH / 16)?;
-        }
-        // Else its lane would still bring that.
-        crew.kills(1);
-        crew.cuts(3, true);
-        crew.open(&[1])?;
-        crew.world.run_for(WATCH)?;
-        (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
-        // Once it has read the snapshot, it sends all again that waits.
-        crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
-        crew.cuts(3, false);
-        crew.shows(3, "told: a record of a member is in doubt", PATIENCE, &|it| it.unsure > before)?;
-        publish(crew, 3, &channel, first + 4..first + 5)?;
-        crew.folder(3, SNAPSHOTS).mend(0);
-        come(crew, 0..first + 5)?;
-    }
-    Ok(())
 }

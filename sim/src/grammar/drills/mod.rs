@@ -247,7 +247,6 @@ const ALL: &[(&str, Drill)] = &[
     ("an updated state meets a record that only a voter has which is away", damage::updated),
     ("a database lacks a change, for each reason that there is", database::lacking),
     ("each kind of member closes the log while a record is on its way", sweeps::closings),
-    ("events are in doubt twice, and only once in the log", events::doubted_twice),
     ("a member catches up through the list of its own order", orders::relived),
     ("a learner fetches records from a successor that writes its vote", leaders::overheard),
     ("a successor stands after its hand-over was given up", orders::lapsed),
