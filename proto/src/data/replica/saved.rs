@@ -170,6 +170,8 @@ struct Compared {
     uncovered: Vec<RangeInclusive<u64>>,
     /// How far the shortest snapshot here goes, among the folds that another member [has], also one that is away.
     shortest: Option<u64>,
+    /// The others of which the same is short of their gap.
+    outdone: Vec<EntityId>,
     /// The voters for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
     counted: Option<Vec<EntityId>>,
     bound: Option<(Vec<EntityId>, u64)>,
@@ -186,6 +188,10 @@ fn form(list: Option<&Vec<Saved>>, name: &str) -> Option<Form> {
 /// Whether a copy with this entry and this [gap](Snapshots::gap) *has* the fold: it could compute the state from its own disk alone.
 fn has(saved: &Saved, gap: Option<&u64>) -> bool {
     saved.form != Form::Forgotten && saved.covers() >= gap.copied().unwrap_or(0)
+}
+
+fn by_name(list: &[Saved]) -> BTreeMap<&String, &Saved> {
+    list.iter().map(|saved| (&saved.name, saved)).collect()
 }
 
 impl Snapshots {
@@ -263,9 +269,9 @@ impl Snapshots {
     fn compare(&mut self) {
         self.compared = Compared::default();
         self.gaps.retain(|node, _| self.heard.contains_key(node) || self.away.contains_key(node));
-        let Compared { better, older, newer, uncovered, shortest, .. } = &mut self.compared;
+        let Compared { better, older, newer, uncovered, shortest, outdone, .. } = &mut self.compared;
         let Some(own) = &self.own else { return };
-        let own: BTreeMap<&String, &Saved> = own.iter().map(|saved| (&saved.name, saved)).collect();
+        let own = by_name(own);
         for (node, saved) in self.heard.iter().flat_map(|(node, list)| list.iter().map(|it| (*node, it))) {
             let same = own.get(&saved.name);
             if same.map_or(own.len() < MAX_FOLDS, |own| saved.replaces(own)) {
@@ -278,12 +284,22 @@ impl Snapshots {
             let gap = self.gaps.get(node);
             list.iter().filter(move |saved| has(saved, gap)).map(move |saved| (node, saved))
         });
-        let covered = had.filter_map(|(node, saved)| match own.get(&saved.name) {
-            Some(own) => (own.form != Form::Forgotten || saved.replaces(own)).then(|| own.covers()),
-            // One that is away may have died in the first opening.
-            None => (own.len() < MAX_FOLDS && self.heard.contains_key(node)).then_some(0),
-        });
-        *shortest = covered.min();
+        // By entry, as most members hold the same: whether one that has it is connected.
+        let mut entries = BTreeMap::<&Saved, bool>::new();
+        had.for_each(|(node, saved)| *entries.entry(saved).or_default() |= self.heard.contains_key(node));
+        let shortest_of = |list: &BTreeMap<&String, &Saved>| {
+            let covered = entries.iter().filter_map(|(saved, is_there)| match list.get(&saved.name) {
+                Some(held) => (held.form != Form::Forgotten || saved.replaces(held)).then(|| held.covers()),
+                // One that is away may have died in the first opening.
+                None => (list.len() < MAX_FOLDS && *is_there).then_some(0),
+            });
+            covered.min()
+        };
+        *shortest = shortest_of(&own);
+        for (node, list) in &self.heard {
+            let is_short = |gap: &u64| shortest_of(&by_name(list)).is_some_and(|covered| covered < *gap);
+            outdone.extend(self.gaps.get(node).is_some_and(is_short).then_some(node));
+        }
         let all = self.heard.values().chain(self.away.values()).flatten();
         uncovered.extend(all.clone().filter_map(|saved| match own.get(&saved.name) {
             Some(own) => (own.through < saved.covers()).then(|| own.covers() + 1..=saved.covers()),
@@ -316,13 +332,14 @@ impl Snapshots {
         all.flatten().any(|saved| saved.covers() > 0)
     }
 
-    /// Whether a node has no fold, and has not heard of one that has a snapshot. It says then that it lacks nothing. What only a member has
-    /// that is away does not count: nobody may ever get that.
+    /// Whether a node lacks a fold, and may say that it lacks nothing: it can compare itself only with those that it has heard. So it is if
+    /// a third member [outdoes](Self::is_outdone) it; or if it has no fold, and a connected one has a snapshot.
     pub fn is_unaware(&self, node: &EntityId) -> bool {
         let held = || self.own.iter().chain(self.heard.values()).flatten().filter(|saved| saved.covers() > 0);
         let list = self.heard.get(node).filter(|list| list.iter().all(|it| it.form == Form::Forgotten));
         let misses = |list: &Vec<Saved>| held().any(|saved| list.iter().all(|it| it.name != saved.name));
-        list.is_some_and(misses) && !planted!(BlankCounted)
+        let is_blank = list.is_some_and(misses) && !planted!(BlankCounted);
+        is_blank || self.compared.outdone.contains(node) && !planted!(LacksTrusted)
     }
 
     /// What others hold that replaces what this copy does.
@@ -538,6 +555,19 @@ mod tests {
         assert!(!all.is_outdone(6));
         all.hold([saved(6, Form::Forgotten)].into());
         assert!(!all.is_outdone(6));
+    }
+
+    #[test]
+    fn another_copy_is_outdone_by_one_that_only_this_one_hears() {
+        let mut all = known(&[saved(0, Form::Needed)], &[]);
+        all.hear(NODES[1], [saved(0, Form::Needed)].into(), 4);
+        assert!(!all.is_unaware(&NODES[1]), "no third one has the state");
+        all.hear(NODES[2], [blob(6, 1)].into(), 4);
+        assert_eq!([1, 2].map(|it| all.is_unaware(&NODES[it])), [true, false]);
+        for (held, gap) in [(blob(4, 1), 4), (saved(0, Form::Needed), 0), (saved(7, Form::Forgotten), 4)] {
+            all.hear(NODES[1], [held.clone()].into(), gap);
+            assert!(!all.is_unaware(&NODES[1]), "{held:?}");
+        }
     }
 
     #[test]

@@ -252,6 +252,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a successor stands after its hand-over was given up", orders::lapsed),
     ("a voter is back that has never heard of the state", trimmed::unaware),
     ("two members name the same voters at once", orders::same_voters),
+    ("a voter hears of the state only from a member that lacks it", trimmed::misinformed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

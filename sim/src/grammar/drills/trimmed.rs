@@ -289,6 +289,22 @@ pub(super) fn at_base(crew: &mut Crew) -> Outcome {
 
 /// A voter comes back that has never heard of the state, and says that it lacks nothing. Another one has lost its snapshot.
 pub(super) fn unaware(crew: &mut Crew) -> Outcome {
+    only_one_has_the_state(crew)?;
+    let is_remote = crew.case([false, true]);
+    third_is_back(crew, 1, is_remote)
+}
+
+/// The same, and the one that has lost it asks. The voter hears that one before the holder, or only that one.
+pub(super) fn misinformed(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    only_one_has_the_state(crew)?;
+    let is_cut = crew.case([true, false]);
+    crew.world.partition(&[1], &[3], is_cut);
+    third_is_back(crew, 2, false)
+}
+
+/// That is 1, which cannot pass it on. 3 is away.
+fn only_one_has_the_state(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.elects(1)?;
     crew.kills(3);
@@ -300,9 +316,11 @@ pub(super) fn unaware(crew: &mut Crew) -> Outcome {
     crew.removes(2, SNAPSHOTS, "");
     crew.folder(1, SNAPSHOTS).stall();
     crew.open(&[2])?;
-    crew.world.run_for(WATCH)?;
-    let is_remote = crew.case([false, true]);
-    let calls = [Order::Members(VOTERS.into()).begins(crew, 1, is_remote)?];
+    crew.world.run_for(WATCH)
+}
+
+fn third_is_back(crew: &mut Crew, asks: u32, is_remote: bool) -> Outcome {
+    let calls = [Order::Members(VOTERS.into()).begins(crew, asks, is_remote)?];
     crew.world.run_for(WATCH)?;
     let _opening = crew.begin_to_open(&[3], &|log| log)?;
     crew.wait("state: no change is done while a majority lacks it", 3 * WATCH, &calls)
