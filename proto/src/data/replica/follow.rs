@@ -36,12 +36,7 @@ impl Replica {
             self.adopt(term, out);
         }
         match say {
-            Say::Vote { is_asking, last } => {
-                self.asked(from, replica, is_asking, last, out);
-                if is_asking && last < self.last() {
-                    self.hurry(now, from);
-                }
-            }
+            Say::Vote { is_asking, last } => self.asked(now, (from, replica), is_asking, last, out),
             Say::Grant { is_asking } => self.granted(now, (from, replica), is_asking, out),
             Say::Over => {
                 if self.leader == Some(from) {
@@ -109,7 +104,7 @@ impl Replica {
     }
 
     pub(super) fn follow(&mut self, leader: Option<EntityId>) {
-        (self.role, self.leader) = (Role::Follower, leader);
+        (self.role, self.leader, self.early) = (Role::Follower, leader, None);
         self.grants.clear();
         self.votes.take_if(|_| leader.is_some() || planted!(VotesDropped));
     }
@@ -270,7 +265,14 @@ impl Replica {
     // --- elections
 
     /// Somebody wants a vote, or asks whether it would get it.
-    fn asked(&mut self, from: EntityId, replica: u64, is_asking: bool, last: Place, out: &mut Vec<Out>) {
+    pub(super) fn asked(
+        &mut self,
+        now: Instant,
+        (from, replica): (EntityId, u64),
+        is_asking: bool,
+        last: Place,
+        out: &mut Vec<Out>,
+    ) {
         if self.leader == Some(from) {
             self.leader = None;
         }
@@ -279,12 +281,21 @@ impl Replica {
             if let Some(progress) = self.progress_of(from) {
                 progress.flow = Flow::Ask;
             }
+        } else if is_asking && self.hears_leader() && !planted!(LeaderDoubted) {
+            // It may miss that in a moment, too. The other one would not ask again for a round.
+            let first = self.early.map_or(self.me, |(node, ..)| node);
+            if self.turn_of(from) <= self.turn_of(first) {
+                self.early = Some((from, replica, last));
+            }
         } else if last < self.last() && !(planted!(LongestWins) && last.position >= self.last().position) {
             // It may lack what is committed.
+            if is_asking {
+                self.hurry(now, from);
+            }
         } else if is_asking {
             // Who asks may only have a faster disk than this one, whose vote would end the election that is under way.
             let is_voting = self.owes_grant.is_some() && !planted!(VoteOvertaken);
-            if !self.hears_leader() && !is_voting || planted!(LeaderDoubted) {
+            if !is_voting {
                 self.say(from, Say::Grant { is_asking }, out);
                 // Two that ask at once would both stand, and each vote for itself. The later one in the order waits for its next turn.
                 if self.role == Role::Asking && self.turn_of(from) < self.turn_of(self.me) {

@@ -235,6 +235,8 @@ pub struct Replica {
     owes_ack: bool,
     /// and this candidate for a vote.
     owes_grant: Option<EntityId>,
+    /// Who has missed the leader before this node, and comes before it in the order: its copy, and where its log ends.
+    early: Option<(EntityId, u64, Place)>,
     reading: Option<Reading>,
     writes: VecDeque<Writing>,
     pace: Pace,
@@ -273,6 +275,7 @@ impl Replica {
             acked: 0,
             owes_ack: false,
             owes_grant: None,
+            early: None,
             reading: None,
             writes: VecDeque::new(),
             pace: Pace::default(),
@@ -478,6 +481,9 @@ impl Replica {
         let is_wanted = !self.is_leader() && self.may_stand() && !self.hears_leader();
         if is_wanted && self.hears_majority() {
             self.wake = self.wake.or(Some(now + self.delay()));
+            if let Some((node, copy, last)) = self.early.take() {
+                self.asked(now, (node, copy), true, last, out);
+            }
             return;
         }
         self.wake = None;
@@ -495,9 +501,11 @@ impl Replica {
         aim.iter().position(|(other, _)| *other == node).unwrap_or(aim.len())
     }
 
-    /// How long it waits before it stands.
+    /// How long it waits before it stands. The leader that it misses has no turn.
     fn delay(&self) -> Duration {
-        self.pace.delay(self.turn_of(self.me) as u32, self.tries)
+        let turn = self.turn_of(self.me);
+        let is_skipped = self.leader.is_some_and(|leader| self.turn_of(leader) < turn);
+        self.pace.delay(turn as u32 - u32::from(is_skipped), self.tries)
     }
 
     /// Says what others rely on: not before the disk has it.

@@ -511,6 +511,44 @@ fn of_two_that_ask_at_once_only_the_earlier_one_in_the_order_stands() {
     }
 }
 
+/// A follower of the second node, with the members in this order.
+fn following(order: [usize; 3]) -> Replica {
+    let [mut follower, ..] = states();
+    follower.kept.settled.1.aim = order.map(|it| (NODES[it], true)).into();
+    follower
+}
+
+/// What it says to the third one when its leader falls silent, and in how many milliseconds it stands.
+fn misses_leader(follower: &mut Replica) -> (String, u128) {
+    let out = run(follower, |it, out| it.handle(NOW, In::Silent(NODES[1]), out));
+    let (due, _) = follower.poll_timeout().expect("it has a turn");
+    (told(follower, 2, out), due.since(NOW).as_millis())
+}
+
+#[test]
+fn nobody_waits_for_the_turn_of_a_silent_leader() {
+    let waits = [[0, 1, 2], [1, 0, 2], [2, 0, 1], [1, 2, 0]].map(|it| misses_leader(&mut following(it)).1);
+    assert_eq!(waits, [0, 0, 50, 50]);
+}
+
+#[test]
+fn who_has_missed_the_leader_first_is_answered_when_that_is_missed_here() {
+    for (order, last, has_led_since, (said, wait)) in [
+        ([1, 2, 0], place(2, 3), false, ("follower GRANT", 50)),
+        ([1, 2, 0], place(2, 3), true, ("follower", 50)),
+        // It cannot win, or comes later in the order.
+        ([1, 2, 0], place(1, 2), false, ("follower", 0)),
+        ([1, 0, 2], place(2, 3), false, ("follower", 0)),
+    ] {
+        let mut follower = following(order);
+        assert_eq!(hear(&mut follower, 2, 0, Say::Vote { is_asking: true, last }), []);
+        if has_led_since {
+            hear(&mut follower, 1, 0, batch(place(2, 3)));
+        }
+        assert_eq!(misses_leader(&mut follower), (said.into(), wait), "{order:?}, {last:?}");
+    }
+}
+
 #[test]
 fn a_candidate_waits_ever_longer_for_voters_whose_disks_are_slow() {
     let [_, mut candidate, ..] = states();
