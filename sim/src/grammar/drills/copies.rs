@@ -1,11 +1,12 @@
 //! A folder is not what its node has left there: how opening fails, and the way out.
 
+use net_proto::replica::REACHED;
 use net_sdk::call::Cause;
 use net_sdk::log::{LogError, ReplicaFailure, Stall};
 use net_sdk::{CallError, RemoteLog, rt};
 
 use super::crew::{
-    ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+    ALL, Crew, DESK, KEEP, Opening, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::tally::{APART, Kind, OLD, Tally};
 use crate::grammar::work::ms;
@@ -365,6 +366,32 @@ pub(super) fn empty_file(crew: &mut Crew) -> Outcome {
 
 /// That is given up while the files are read, or later; and a reader has asked meanwhile. The backup never votes, and the call can be repeated.
 pub(super) fn restore_given_up(crew: &mut Crew) -> Outcome {
+    backup_is_needed(crew)?;
+    let log = crew.builder(3)?;
+    if crew.case([true, false]) {
+        crew.folder(3, RECORDS).stall();
+    }
+    let first = log.clone().restore();
+    let given_up = crew.has_begun(3, async { rt::timeout(WATCH, first).await.map(drop) })?;
+    let _reader = crew.has_begun(3, log.clone().nearby())?;
+    crew.ends("error: a machine runs", &given_up).map(drop)?;
+    crew.folder(3, RECORDS).go_on();
+    let again = crew.begins(3, log.restore());
+    backup_waits(crew, again)
+}
+
+/// Nobody calls `restore`, and a reader may be the first to open it.
+pub(super) fn backup_without_note(crew: &mut Crew) -> Outcome {
+    backup_is_needed(crew)?;
+    crew.removes(3, RECORDS, REACHED);
+    let (log, is_reader) = (crew.builder(3)?, crew.case([true, false]));
+    let opening =
+        crew.begins(3, async move { if is_reader { log.nearby().await } else { log.open().await } });
+    backup_waits(crew, opening)
+}
+
+/// The folder of 3 is one that lacks the last record. So does 2, and 1 is away.
+fn backup_is_needed(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.elects(1)?;
     crew.closes(3)?;
@@ -375,19 +402,14 @@ pub(super) fn restore_given_up(crew: &mut Crew) -> Outcome {
     [1, 3].into_iter().for_each(|node| crew.kills(node));
     crew.cuts(2, false);
     crew.copies(RECORDS, DESK, 3);
-    let log = crew.builder(3)?;
-    if crew.case([true, false]) {
-        crew.folder(3, RECORDS).stall();
-    }
-    let first = log.clone().restore();
-    let given_up = crew.has_begun(3, async { rt::timeout(WATCH, first).await.map(drop) })?;
-    let _reader = crew.has_begun(3, log.clone().nearby())?;
-    crew.ends("error: a machine runs", &given_up).map(drop)?;
-    crew.folder(3, RECORDS).go_on();
-    let again = [crew.begins(3, log.restore())];
-    crew.wait("renewed: a backup makes no majority", 3 * WATCH, &again)?;
+    Ok(())
+}
+
+fn backup_waits(crew: &mut Crew, opening: Opening) -> Outcome {
+    let calls = [opening];
+    crew.wait("renewed: a backup makes no majority", 3 * WATCH, &calls)?;
     crew.open(&[1])?;
-    crew.have_opened(&[3], &again)?;
+    crew.have_opened(&[3], &calls)?;
     crew.latest(2)?;
     crew.has_all(2)
 }

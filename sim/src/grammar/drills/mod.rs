@@ -253,6 +253,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a voter is back that has never heard of the state", trimmed::unaware),
     ("two members name the same voters at once", orders::same_voters),
     ("a voter hears of the state only from a member that lacks it", trimmed::misinformed),
+    ("a backup without its note is opened as any other copy", copies::backup_without_note),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
