@@ -89,8 +89,8 @@ struct Medium {
     /// See [`Disk::be_spiteful`].
     is_spiteful: bool,
     injured: u64,
-    /// Somebody has [put](Disk::put) a file there.
-    is_altered: bool,
+    /// The files that somebody has [put](Disk::put) there.
+    altered: BTreeSet<String>,
     /// Most bytes in files.
     size: u64,
     /// Others whose files take the same room.
@@ -207,7 +207,7 @@ impl Disk {
             lacks_handles: false,
             is_spiteful: false,
             injured: 0,
-            is_altered: false,
+            altered: BTreeSet::new(),
             size: u64::MAX,
             beside: Vec::new(),
             images: None,
@@ -449,12 +449,17 @@ impl Disk {
         let inode =
             Inode { medium: bytes.to_vec(), view: bytes.to_vec(), changes: Vec::new(), room: bytes.len() };
         self.medium().files.insert(name.into(), inode);
-        self.medium().is_altered = true;
+        self.medium().altered.insert(name.into());
     }
 
     /// Whether that was ever done: then it may lack what was synced.
     pub(crate) fn is_altered(&self) -> bool {
-        self.medium().is_altered
+        !self.medium().altered.is_empty()
+    }
+
+    /// Whether it was done with this file.
+    pub(crate) fn was_put(&self, name: &str) -> bool {
+        self.medium().altered.contains(name)
     }
 }
 

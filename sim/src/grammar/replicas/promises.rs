@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use net_proto::replica::Say;
+use net_proto::replica::{REACHED, Say};
 use net_proto::time::Duration;
 
 use super::commits::end;
@@ -72,9 +72,9 @@ impl Promises {
         Ok(())
     }
 
-    /// Whether a copy may have forgotten a vote through no fault of its own, as one from a backup has.
+    /// Whether a copy may have forgotten a vote through no fault of its own, as one from a backup has. Other damage it has to notice, by its note.
     fn may_have_forgotten(&self) -> bool {
-        self.owners.values().any(|node| self.disks.of(*node, is_copy).iter().any(Disk::is_altered))
+        self.owners.values().any(|node| self.disks.of(*node, is_copy).iter().any(|it| it.was_put(REACHED)))
     }
 
     /// Each time: a copy has one vote in a term. `to`: the machine that gets it, if that is known.
