@@ -25,7 +25,7 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
-use net_proto::replica::{Grant, Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
+use net_proto::replica::{Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating, Wishing};
@@ -793,7 +793,7 @@ impl ReplicatedLog {
         loop {
             let call = self.group.wishing(Wish::Leader(node))?;
             match self.until_granted(&call, is_unable).await? {
-                Some(Grant::Moved(term) | Grant::Taken(term)) => {
+                Some(term) => {
                     return self.until(|now| now.term >= term && now.leader.is_some()).await.map(drop);
                 }
                 // A copy that catches up passes through old lists.
@@ -846,12 +846,12 @@ impl ReplicatedLog {
         }
     }
 
-    /// Says a wish until a leader has granted it; `None` if the status is so first. That a status shows it done proves nothing: this copy may lag.
+    /// Says a wish until a leader has granted it, and returns that term; `None` if the status is so first. That a status shows it done proves nothing: this copy may lag.
     async fn until_granted(
         &self,
         call: &Wishing<'_>,
         is: impl Fn(&Status) -> bool,
-    ) -> Result<Option<Grant>, LogError> {
+    ) -> Result<Option<u64>, LogError> {
         // Of two wishes that cross, one is refused. So no two nodes keep in step, nor one with a program that gives orders on a tick.
         let mut jitter = self.mesh.id().0.into_iter().cycle();
         loop {

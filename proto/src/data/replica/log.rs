@@ -33,7 +33,7 @@ use super::aside::Aside;
 use super::beside::Beside;
 use super::disk::{Disk, Unsound, in_memory};
 use super::founding::{Founding, Stand, Voters};
-use super::message::{Grant, Message};
+use super::message::Message;
 use super::plane::Link;
 use super::saved::Offers;
 use super::status::Status;
@@ -97,8 +97,8 @@ pub enum Told {
     Settled(Run, Outcome),
     /// Readers have been told all that was committed, anywhere, when [`Replicated::ask_latest`] was given this number.
     Latest(u64),
-    /// The answer to the [wish](Replicated::wish) of this call. No call has the number if the wish is from before this copy was opened.
-    Granted(u64, Grant),
+    /// The [wish](Replicated::wish) of this call was carried out in that term. No call has the number if the wish is from before this copy was opened.
+    Granted(u64, u64),
     /// An answer to [`Replicated::read`].
     Page(Page),
     /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
@@ -697,7 +697,7 @@ impl Replicated {
             Message::Upkeep(message) => self.upkeep(now, from, message),
             Message::Submit(term, submission) => self.take(from, term, submission),
             Message::Wish(stamp, wish) => self.wished(now, from, stamp, wish),
-            Message::Granted(number, grant) => self.granted((self.me, number), grant),
+            Message::Granted(number, term) => self.granted((self.me, number), term),
         }
     }
 

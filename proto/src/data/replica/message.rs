@@ -42,7 +42,7 @@ const COPY: u8 = 28;
 const GRANTED: u8 = 33;
 const GRANTS: u8 = 34;
 
-/// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it gets a [`Grant`].
+/// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it is [granted](Message::Granted).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
     /// These nodes are to vote, and no others. Without any it changes nothing, and only rules out the wishes that are older.
@@ -73,15 +73,6 @@ impl Stamp {
         w.u8(kind)?;
         [self.number, self.term, self.grants].into_iter().try_for_each(|it| w.u64(it))
     }
-}
-
-/// A leader's word that it has carried out a wish, so that a repetition could only undo a later one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
-    /// The leader of this term has. It had not been replaced then, and its list of that moment is committed.
-    Taken(u64),
-    /// The lead has gone to the voter that was asked for, in this term.
-    Moved(u64),
 }
 
 /// A message between two copies of a log.
@@ -115,8 +106,8 @@ pub enum Message {
     Submit(u64, Submission),
     /// To the leader.
     Wish(Stamp, Wish),
-    /// The answer to the wish with this number.
-    Granted(u64, Grant),
+    /// The wish with this number was carried out in that term, so a repetition could only undo a later one.
+    Granted(u64, u64),
     /// How many wishes the sender has taken while it had this link; those of the receiver count once more when they are granted. Whenever that changes.
     Grants(u64),
 }
@@ -168,10 +159,7 @@ impl Wire for Message {
                 let node = if r.is_empty() { None } else { Some(EntityId(r.array("node")?)) };
                 Self::Wish(stamp, Wish::Prefer(node))
             }
-            GRANTED => {
-                let (wish, term) = (r.u64("number")?, number(r, "term")?);
-                Self::Granted(wish, if flag(r)? { Grant::Moved(term) } else { Grant::Taken(term) })
-            }
+            GRANTED => Self::Granted(r.u64("number")?, number(r, "term")?),
             GRANTS => Self::Grants(r.u64("grants")?),
             SUBMIT => {
                 let term = number(r, "term")?;
@@ -243,11 +231,10 @@ impl Wire for Message {
                 ranges.iter().flat_map(|it| [it.start, it.end]).try_for_each(|position| w.u64(position))
             }
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
-            Self::Granted(number, grant @ (Grant::Taken(term) | Grant::Moved(term))) => {
+            Self::Granted(number, term) => {
                 w.u8(GRANTED)?;
                 w.u64(*number)?;
-                w.u64(*term)?;
-                w.u8(matches!(grant, Grant::Moved(_)).into())
+                w.u64(*term)
             }
             Self::Grants(count) => w.u8(GRANTS).and_then(|()| w.u64(*count)),
             Self::Wish(stamp, Wish::Prefer(node)) => {
@@ -314,7 +301,7 @@ pub fn steering_samples() -> [(&'static str, Message); 13] {
         ("LACKS", Message::Lacks(true, 7)),
         ("ARCHIVE", Message::Archive([1..3, 8..VARINT_MAX].into())),
         ("COPY", Message::Copy(0x33)),
-        ("GRANTED", Message::Granted(0x44, Grant::Moved(5))),
+        ("GRANTED", Message::Granted(0x44, 5)),
         ("GRANTS", Message::Grants(3)),
     ]
 }

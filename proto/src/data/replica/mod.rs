@@ -56,7 +56,7 @@ pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
 pub use lineage::Lineage;
 pub use log::{Failure, Opening, Replicated, Told};
-pub use message::{Grant, Message, Stamp, Wish, message_samples, steering_samples};
+pub use message::{Message, Stamp, Wish, message_samples, steering_samples};
 pub use missing::{Missing, is_gap};
 pub use pace::Timeouts;
 pub use placement::Site;

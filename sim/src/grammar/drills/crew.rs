@@ -146,7 +146,11 @@ impl Crew {
         lines.join("\n")
     }
 
+    /// With the numbers of machines in the place of their ids.
     fn failure(&self, what: String) -> Failure {
+        let name =
+            |what: String, node| what.replace(&format!("{:?}", self.id(node)), &format!("node {node}"));
+        let what = (0..self.world.len() as u32).fold(what, name);
         Failure { at: self.world.now(), node: None, what }
     }
 

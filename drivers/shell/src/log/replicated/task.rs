@@ -387,7 +387,7 @@ impl Task {
                 }
                 Told::Settled(run, outcome) => desk.settle(run, outcome),
                 Told::Latest(question) => desk.latest = question,
-                Told::Granted(call, grant) => desk.wishes.grant(call, grant),
+                Told::Granted(call, term) => desk.wishes.grant(call, term),
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
                 Told::Offers(offers) => desk.offers = offers,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use net_proto::replica::{Grant, Status, Wish};
+use net_proto::replica::{Status, Wish};
 
 use super::{Group, LogError};
 
@@ -13,8 +13,8 @@ pub(super) struct Wishes {
     last: u64,
     /// The leader is to be told of these,
     due: BTreeMap<u64, Wish>,
-    /// and has answered some.
-    grants: BTreeMap<u64, Option<Grant>>,
+    /// and has granted some, in these terms.
+    grants: BTreeMap<u64, Option<u64>>,
 }
 
 impl Wishes {
@@ -24,9 +24,9 @@ impl Wishes {
     }
 
     /// Its call may have ended.
-    pub fn grant(&mut self, call: u64, grant: Grant) {
+    pub fn grant(&mut self, call: u64, term: u64) {
         if let Some(answer) = self.grants.get_mut(&call) {
-            answer.get_or_insert(grant);
+            answer.get_or_insert(term);
             self.due.remove(&call);
         }
     }
@@ -62,8 +62,8 @@ impl Wishing<'_> {
         });
     }
 
-    /// Waits for the answer; `None` if the status is so first. Fails when the log has ended. Dropping the future has no effect.
-    pub async fn granted(&self, is: impl Fn(&Status) -> bool) -> Result<Option<Grant>, LogError> {
+    /// Waits until it is granted, and says in which term; `None` if the status is so first. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn granted(&self, is: impl Fn(&Status) -> bool) -> Result<Option<u64>, LogError> {
         let grant = |wishes: &Wishes| wishes.grants.get(&self.call).copied().filter(Option::is_some);
         self.group.when(move |_, desk| grant(&desk.wishes).or_else(|| is(&desk.status).then_some(None))).await
     }

@@ -10,7 +10,7 @@ use super::super::lag::Commits;
 use super::super::{
     MAX_MEMBERS, Members, Place, Policy, Room, Saved, Site, Stamp, Timeouts, Wish, placement,
 };
-use super::{Grant, Message, Other, Phase, Replica, Replicated, Stand, Status, Told};
+use super::{Message, Other, Phase, Replica, Replicated, Stand, Status, Told};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
 
@@ -304,18 +304,18 @@ impl Replicated {
         let due = Vec::from_iter(taken.drain(..count));
         replica.lead.reads.is_wanted = !taken.is_empty();
         for Taken { asker, term, .. } in due {
-            self.granted(asker, Grant::Taken(term));
+            self.granted(asker, term);
             // Once more for its sender: a repetition may cross the answer.
             self.count_grant(asker, |node| node == asker.0);
         }
     }
 
     /// Tells who has asked, which may be this node. That may not see it: a later wish can be carried out before it looks.
-    pub(super) fn granted(&mut self, (node, number): Asker, grant: Grant) {
+    pub(super) fn granted(&mut self, (node, number): Asker, term: u64) {
         if node == self.me {
-            self.told.push_back(Told::Granted(number.wrapping_sub(self.nonce()), grant));
+            self.told.push_back(Told::Granted(number.wrapping_sub(self.nonce()), term));
         } else if self.others.get(&node).is_some_and(|other| other.is_up) && !planted!(GrantUntold) {
-            self.send(node, &Message::Granted(number, grant));
+            self.send(node, &Message::Granted(number, term));
         }
     }
 
@@ -444,7 +444,7 @@ impl Replicated {
         }
         // One that has won without LEAD does not know that it was asked for, until the wish is repeated.
         if let Some(attempt) = elected.filter(|it| it.term == Some(term)) {
-            self.granted(attempt.asker, Grant::Moved(term));
+            self.granted(attempt.asker, term);
         }
         let replica = if let Phase::Keeping(replica, _) = &self.phase { Some(replica) } else { None };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
