@@ -245,6 +245,7 @@ bugs! {
     WishOutlasts: "a leader carries out a wish that was said in an earlier term of its own",
     GrantUnchecked: "a leader grants a wish before a majority has the list, and has said that it still leads",
     LeadUnfenced: "a leader grants a wish without a record, though the successor of a hand-over in vain may still stand",
+    CandidateUnheard: "a voter that hears of a hand-over only from the old leader stands at once",
     LacksTrusted: "a voter that does not hear the only holder of a state counts as having it",
     BlankCounted: "a voter that is back, and has not heard of a fold yet, counts as having its state",
     TermUntold: "a learner that hears of a later term does not tell its leader, which waits for its answer",

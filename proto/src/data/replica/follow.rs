@@ -33,6 +33,10 @@ impl Replica {
             return;
         }
         if term > self.kept.term {
+            // Its leader has met a candidate, as its own successor is. That one's call for votes may take longer to come here.
+            if say == Say::Over && self.leader == Some(from) && !planted!(CandidateUnheard) {
+                self.wait_for_candidate();
+            }
             self.adopt(term, out);
         }
         match say {
@@ -49,8 +53,7 @@ impl Replica {
                     if self.acked > 0 {
                         self.say(from, Say::Ack { durable: self.acked }, out);
                     }
-                    // It has time to win.
-                    (self.wake, self.tries) = (None, self.tries.max(1));
+                    self.wait_for_candidate();
                     self.stand(out);
                 }
             }
@@ -310,9 +313,13 @@ impl Replica {
             (self.kept.vote, self.owes_grant) = (replica, Some(from));
             // If another one has won this term already, that may be waiting for an ACK.
             self.follow(self.leader);
-            // It has time to win.
-            (self.wake, self.tries) = (None, self.tries.max(1));
+            self.wait_for_candidate();
         }
+    }
+
+    /// Somebody stands, and has a round to win before this node asks.
+    fn wait_for_candidate(&mut self) {
+        (self.wake, self.tries) = (None, self.tries.max(1));
     }
 
     /// A voter that lacks records misses the leader, too, and so would grant now what it may have refused before. Those who can win do not

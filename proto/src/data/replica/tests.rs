@@ -532,6 +532,15 @@ fn nobody_waits_for_the_turn_of_a_silent_leader() {
 }
 
 #[test]
+fn who_hears_of_a_later_term_from_its_leader_gives_the_candidate_a_round() {
+    for (from, later, wait) in [(1, 0, 0), (1, 1, 450), (2, 1, 0)] {
+        let mut follower = following([0, 1, 2]);
+        hear(&mut follower, from, later, Say::Over);
+        assert_eq!(follower.poll_timeout().map(|(due, _)| due.since(NOW).as_millis()), Some(wait));
+    }
+}
+
+#[test]
 fn who_has_missed_the_leader_first_is_answered_when_that_is_missed_here() {
     for (order, last, has_led_since, (said, wait)) in [
         ([1, 2, 0], place(2, 3), false, ("follower GRANT", 50)),

@@ -254,6 +254,7 @@ const ALL: &[(&str, Drill)] = &[
     ("two members name the same voters at once", orders::same_voters),
     ("a voter hears of the state only from a member that lacks it", trimmed::misinformed),
     ("a backup without its note is opened as any other copy", copies::backup_without_note),
+    ("a voter hears of a hand-over only from the old leader", orders::unheard),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -570,3 +570,24 @@ pub(super) fn same_voters(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     late.shows(crew, 1, "asked: an order that was seen done undoes no later one")
 }
+
+/// The first voter of the aim hears that the term is over, and only later that a successor stands: its packets are late, or lost.
+pub(super) fn unheard(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.names(&VOTERS)?;
+    Order::Elect(2).is_done(crew, 2)?;
+    crew.world.run_for(WATCH)?;
+    let term = crew.status(2)?.term;
+    if crew.case([true, false]) {
+        crew.world.link(3, 1).config.delay = ms(150);
+    } else {
+        crew.world.link(3, 1).config.cut = true;
+    }
+    Order::Elect(3).is_done(crew, 2)?;
+    crew.world.run_for(ms(100))?;
+    crew.world.link(3, 1).config.cut = false;
+    crew.world.run_for(WATCH)?;
+    Order::Elect(3).shows(crew, 1, "asked: a successor keeps the lead")?;
+    let later = crew.status(2)?.term;
+    crew.equal("asked: a hand-over takes one term", later, term + 1)
+}
