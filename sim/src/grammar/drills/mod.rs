@@ -255,6 +255,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a voter hears of the state only from a member that lacks it", trimmed::misinformed),
     ("a backup without its note is opened as any other copy", copies::backup_without_note),
     ("a voter hears of a hand-over only from the old leader", orders::unheard),
+    ("a member has thousands of orders", orders::flood),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

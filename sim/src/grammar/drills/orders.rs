@@ -591,3 +591,24 @@ pub(super) fn unheard(crew: &mut Crew) -> Outcome {
     let later = crew.status(2)?.term;
     crew.equal("asked: a hand-over takes one term", later, term + 1)
 }
+
+/// More than the leader's task has room for. They are granted, or wait for a voter that is away.
+pub(super) fn flood(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.kills(3);
+    crew.world.run_for(WATCH)?;
+    let (log, away, term) = (crew.log(2), crew.id(3), crew.status(2)?.term);
+    let is_granted = crew.case([true, false]);
+    crew.on(2, "error: a machine runs", async move {
+        for log in vec![log; 3_000] {
+            drop(rt::spawn(async move {
+                if is_granted { log.prefer(None).await } else { log.elect(away).await }
+            }));
+        }
+    })?;
+    crew.world.run_for(WATCH / 2)?;
+    Order::Prefer(None).is_done(crew, 2)?;
+    let later = crew.status(2)?.term;
+    crew.equal("asked: no number of orders costs the lead", later, term)
+}

@@ -269,7 +269,7 @@ impl Task {
         let ready = desk.ready.drain(..self.copy.room().min(desk.ready.len()));
         let submissions: Vec<Submission> = ready.map(|it| desk.names.renew(it, reached)).collect();
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
-        let (wishes, stalled) = (desk.wishes.take(), mem::take(&mut desk.stalled));
+        let (wishes, stalled) = (desk.wishes.take(now), mem::take(&mut desk.stalled));
         drop(state);
         let took = asked.is_some() || !submissions.is_empty();
         for (key, value) in marks {

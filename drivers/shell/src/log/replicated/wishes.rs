@@ -1,11 +1,16 @@
 //! What callers want of the leader, from the call until it ends.
 
 use std::collections::BTreeMap;
-use std::mem;
 
 use net_proto::replica::{Status, Wish};
+use net_proto::time::{Duration, Instant};
 
 use super::{Group, LogError};
+
+/// So many wishes are under way at most: the leader's task has room for 1,024 messages of its 15 members.
+const UNDER_WAY: usize = 32;
+/// A refusal has no answer, so a wish counts as under way for this long at most.
+const REFUSED: Duration = Duration::from_millis(250);
 
 /// Those of the calls that are under way, by their numbers.
 #[derive(Default)]
@@ -13,18 +18,32 @@ pub(super) struct Wishes {
     last: u64,
     /// The leader is to be told of these,
     due: BTreeMap<u64, Wish>,
+    /// was of those at that time,
+    under_way: BTreeMap<u64, Instant>,
     /// and has granted some, in these terms.
     grants: BTreeMap<u64, Option<u64>>,
+    /// Whose turn it is, if not all have room.
+    turn: u64,
 }
 
 impl Wishes {
-    /// Those that are to be said, the oldest call first.
-    pub fn take(&mut self) -> BTreeMap<u64, Wish> {
-        mem::take(&mut self.due)
+    /// Those that are to be said now, the oldest call first. The others need no timer, as their callers repeat them.
+    pub fn take(&mut self, now: Instant) -> BTreeMap<u64, Wish> {
+        self.under_way.retain(|_, since| now.since(*since) < REFUSED);
+        let mut taken = BTreeMap::new();
+        while (self.under_way.len() < UNDER_WAY || net_proto::planted!(WishesFlood))
+            && let Some((&call, _)) = self.due.range(self.turn..).chain(&self.due).next()
+        {
+            taken.extend(self.due.remove_entry(&call));
+            self.under_way.insert(call, now);
+            self.turn = call + 1;
+        }
+        taken
     }
 
     /// Its call may have ended.
     pub fn grant(&mut self, call: u64, term: u64) {
+        self.under_way.remove(&call);
         if let Some(answer) = self.grants.get_mut(&call) {
             answer.get_or_insert(term);
             self.due.remove(&call);
@@ -75,5 +94,24 @@ impl Drop for Wishing<'_> {
             desk.wishes.due.remove(&self.call);
             desk.wishes.grants.remove(&self.call);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wishes_take_turns_when_more_are_due_than_may_be_under_way() {
+        let mut wishes = Wishes::default();
+        let said = |wishes: &mut Wishes, now| Vec::from_iter(wishes.take(now).into_keys());
+        wishes.due.extend((1..=40).map(|call| (call, Wish::Prefer(None))));
+        assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter(1..=32));
+        assert!(said(&mut wishes, Instant::ZERO).is_empty());
+        wishes.grant(1, 5);
+        assert_eq!(said(&mut wishes, Instant::ZERO), [33]);
+        // The others are refused, and said again.
+        wishes.due.extend((2..=33).map(|call| (call, Wish::Prefer(None))));
+        assert_eq!(said(&mut wishes, Instant::ZERO + REFUSED), Vec::from_iter((2..=26).chain(34..=40)));
     }
 }
