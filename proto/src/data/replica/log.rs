@@ -46,7 +46,7 @@ use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
 use archives::Extent;
-use base::Base;
+use base::{Base, Forgone};
 use feed::Feed;
 use jam::Jam;
 use latest::Questions;
@@ -194,6 +194,7 @@ pub struct Replicated {
     base: Option<Base>,
     /// Who has given the last records before that, under whichever leader, and how many more seconds it gets for the next ones.
     archive: Option<(EntityId, u8)>,
+    forgone: Forgone,
     /// Its own, and those of voters that are away.
     extent: Extent,
     extents_away: BTreeMap<EntityId, Extent>,
@@ -237,6 +238,7 @@ impl Replicated {
             trimming,
             base: None,
             archive: None,
+            forgone: Forgone::default(),
             extent: Extent::default(),
             extents_away: BTreeMap::new(),
             mending: Mending::default(),

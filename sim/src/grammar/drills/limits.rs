@@ -1,6 +1,7 @@
 //! What the guide names as a limit is passed while a fault lasts.
 
 use net_proto::bus::mesh::Why;
+use net_sdk::log::Status;
 use net_sdk::{ChannelError, FoldError};
 
 use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
@@ -50,6 +51,38 @@ pub(super) fn lent(crew: &mut Crew) -> Outcome {
     sometimes!(LENT, most > MOST / 2);
     crew.folder(3, RECORDS).go_on();
     crew.latest(3).map(drop)
+}
+
+/// A new archive waits for the old one, whose disk hangs. The leader passes that limit meanwhile, or when the first records are on their way.
+pub(super) fn outrun(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    crew.trim(&[1, 2])?;
+    crew.latest(3)?;
+    crew.folder(3, RECORDS).stall();
+    let begin = crew.world.now();
+    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
+    crew.world.run_for(WATCH)?;
+    let new = crew.id(SPARE);
+    let lag = |it: &Status| it.members.iter().find(|it| it.node == new)?.lag;
+    if crew.case([false, true]) {
+        (0..8).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+        let link = &mut crew.world.link(1, SPARE).config;
+        (link.rate, link.queue) = (Some(4_000_000), 64 << 10);
+        crew.shows(1, "caught up: a member gets records", ms(75_000), &|it| {
+            lag(it).is_some_and(|lag| lag < 8)
+        })?;
+    }
+    for _ in 0..24 {
+        crew.appends(1, Kind::Plain, 1 << 20)?;
+        crew.world.run_for(ms(200))?;
+    }
+    crew.world.link(1, SPARE).config.rate = None;
+    let left = (begin + ms(110_000)).saturating_sub(crew.world.now());
+    crew.shows(1, "caught up: a member waits only once for one that hangs", left, &|it| lag(it) == Some(0))?;
+    crew.have_opened(&[SPARE], &calls)
 }
 
 /// With 16 members a newcomer gets only the place of a learner that is away, or of the last one if it is to vote.

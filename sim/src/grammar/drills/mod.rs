@@ -256,6 +256,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a backup without its note is opened as any other copy", copies::backup_without_note),
     ("a voter hears of a hand-over only from the old leader", orders::unheard),
     ("a member has thousands of orders", orders::flood),
+    ("the leader trims on while a new archive waits for the old one", limits::outrun),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -2,7 +2,7 @@
 //! on behind the rest once it has snapshots for that.
 
 use alloc::vec::Vec;
-use core::mem::{discriminant, take};
+use core::mem::{discriminant, replace, take};
 
 use super::pull::{Lack, Need, PATIENCE, Search, placed};
 use super::{Other, Phase, Replicated};
@@ -33,6 +33,15 @@ pub(super) struct Base {
     /// It does without those that it still lacks.
     pub has_searched: bool,
     missing: Missing,
+}
+
+/// The members that a copy has waited for in vain since it had last caught up. Under load that wait brings the next BASE about: if it waited
+/// for them again, it would never catch up.
+#[derive(Debug, Default)]
+pub(super) struct Forgone {
+    nodes: Vec<EntityId>,
+    /// That counts only for this link with a leader.
+    link: u64,
 }
 
 /// Records before a base that those who have answered lack for good.
@@ -78,7 +87,10 @@ impl Replicated {
         };
         let (at, members) = match &frame.say {
             Say::Base { at, members, .. } => (*at, members.clone()),
-            Say::Batch { before, term, runs, .. } if replica.has(*before) => {
+            Say::Batch { before, committed, term, runs } if replica.has(*before) => {
+                if before.position >= *committed {
+                    self.forgone.nodes.clear();
+                }
                 let [run] = &runs[..] else { return Some(frame) };
                 let Ok(Some(Hole { settled: (_, members), .. })) = Hole::of(run) else { return Some(frame) };
                 (Place { term: *term, position: before.position + u64::from(run.len()) }, members)
@@ -108,6 +120,9 @@ impl Replicated {
             self.base = Some(Base { frame, at, voters, ..earlier });
             return None;
         }
+        if replace(&mut self.forgone.link, link) != link || planted!(SilenceForgotten) {
+            self.forgone.nodes.clear();
+        }
         // For those of a hole the leader has asked them all.
         let sources =
             if let Say::Base { .. } = frame.say { self.sources(leader, &members) } else { Vec::new() };
@@ -121,7 +136,7 @@ impl Replicated {
         let others = members.voters().map(|voter| voter.node).chain(self.archive.map(|(node, _)| node));
         // Who keeps only the newest records may have no room for all that others have.
         let others = others.filter(|node| self.trimming.keep.is_none() && *node != self.me);
-        [leader].into_iter().chain(others).collect()
+        [leader].into_iter().chain(others.filter(|node| !self.forgone.nodes.contains(node))).collect()
     }
 
     /// Asks for the next records before the base, or begins there. Whether it did that.
@@ -237,8 +252,12 @@ impl Replicated {
             base.search.lack_of(node) == Some(Lack::Late) && (*node == base.leader || may_answer)
         };
         let awaits_answer = self.others.iter().any(is_awaited);
-        let is_gone = base.sources.iter().all(|node| base.search.lack_of(node) == Some(Lack::ForGood));
+        let may_have = |node: &&EntityId| base.search.lack_of(node) != Some(Lack::ForGood);
+        let is_gone = !base.sources.iter().any(|node| may_have(&node));
         if is_gone || base.idle > PATIENCE && !awaits_archive && !awaits_answer {
+            self.forgone
+                .nodes
+                .extend(base.sources.iter().filter(|node| **node != base.leader).filter(may_have));
             (base.search, base.has_searched) = (Search::default(), true);
             base.missing.is_damage &= is_gone;
         }
