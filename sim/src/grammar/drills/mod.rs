@@ -257,6 +257,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a voter hears of a hand-over only from the old leader", orders::unheard),
     ("a member has thousands of orders", orders::flood),
     ("the leader trims on while a new archive waits for the old one", limits::outrun),
+    ("orders wait at a member that is cut off", orders::dammed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -612,3 +612,27 @@ pub(super) fn flood(crew: &mut Crew) -> Outcome {
     let later = crew.status(2)?.term;
     crew.equal("asked: no number of orders costs the lead", later, term)
 }
+
+/// They wait at a member that is cut off, for less time than its connections last.
+pub(super) fn dammed(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let node = crew.case([3, SPARE]);
+    let (logs, term) = (vec![crew.log(node); 100], crew.status(1)?.term);
+    crew.cuts(node, true);
+    let mut calls = Vec::new();
+    for log in logs {
+        calls.push(crew.begins(node, async move { log.prefer(None).await }));
+        crew.world.run_for(ms(7))?;
+    }
+    crew.world.run_for(ms(22_000))?;
+    // All that has waited comes before its task runs again.
+    crew.world.starve(1, Some("net log"));
+    crew.cuts(node, false);
+    crew.world.run_for(WATCH / 2)?;
+    crew.world.starve(1, None);
+    calls.iter().try_for_each(|call| crew.succeeds("asked: each of many orders ends", call))?;
+    let later = crew.status(1)?.term;
+    crew.equal("asked: orders that have waited cost no lead", later, term)
+}

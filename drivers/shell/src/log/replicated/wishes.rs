@@ -1,6 +1,6 @@
 //! What callers want of the leader, from the call until it ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use net_proto::replica::{Status, Wish};
 use net_proto::time::{Duration, Instant};
@@ -22,8 +22,8 @@ pub(super) struct Wishes {
     under_way: BTreeMap<u64, Instant>,
     /// and has granted some, in these terms.
     grants: BTreeMap<u64, Option<u64>>,
-    /// Whose turn it is, if not all have room.
-    turn: u64,
+    /// Those that are due take turns. These have not had theirs in the present round.
+    round: VecDeque<u64>,
 }
 
 impl Wishes {
@@ -31,14 +31,28 @@ impl Wishes {
     pub fn take(&mut self, now: Instant) -> BTreeMap<u64, Wish> {
         self.under_way.retain(|_, since| now.since(*since) < REFUSED);
         let mut taken = BTreeMap::new();
-        while (self.under_way.len() < UNDER_WAY || net_proto::planted!(WishesFlood))
-            && let Some((&call, _)) = self.due.range(self.turn..).chain(&self.due).next()
-        {
-            taken.extend(self.due.remove_entry(&call));
-            self.under_way.insert(call, now);
-            self.turn = call + 1;
+        while self.under_way.len() < UNDER_WAY || net_proto::planted!(WishesFlood) {
+            if self.round.is_empty() {
+                self.begin_round();
+            }
+            let Some(call) = self.round.pop_front() else { break };
+            if let Some(wish) = self.due.remove(&call) {
+                self.under_way.insert(call, now);
+                taken.insert(call, wish);
+            }
         }
         taken
+    }
+
+    /// Of equal wishes it has only the oldest: so any number of calls for a voter that is away hold up no other order.
+    fn begin_round(&mut self) {
+        let mut wishes = Vec::new();
+        for (call, wish) in &self.due {
+            if !wishes.contains(&wish) {
+                wishes.push(wish);
+                self.round.push_back(*call);
+            }
+        }
     }
 
     /// Its call may have ended.
@@ -72,7 +86,7 @@ impl Group {
 }
 
 impl Wishing<'_> {
-    /// Tells the leader, once, if there is one; not if the wish has been granted.
+    /// Tells the leader, once, if one is heard; not if the wish has been granted.
     pub fn say(&self) {
         self.group.tell(|desk| {
             if desk.wishes.grants.get(&self.call) == Some(&None) {
@@ -99,19 +113,33 @@ impl Drop for Wishing<'_> {
 
 #[cfg(test)]
 mod tests {
+    use net_proto::identity::EntityId;
+
     use super::*;
+
+    fn said(wishes: &mut Wishes, now: Instant) -> Vec<u64> {
+        wishes.take(now).into_keys().collect()
+    }
 
     #[test]
     fn wishes_take_turns_when_more_are_due_than_may_be_under_way() {
         let mut wishes = Wishes::default();
-        let said = |wishes: &mut Wishes, now| Vec::from_iter(wishes.take(now).into_keys());
-        wishes.due.extend((1..=40).map(|call| (call, Wish::Prefer(None))));
+        let elect = |call: u64| (call, Wish::Leader(EntityId([call as u8; 32])));
+        wishes.due.extend((1..=40).map(elect));
         assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter(1..=32));
         assert!(said(&mut wishes, Instant::ZERO).is_empty());
         wishes.grant(1, 5);
         assert_eq!(said(&mut wishes, Instant::ZERO), [33]);
-        // The others are refused, and said again.
-        wishes.due.extend((2..=33).map(|call| (call, Wish::Prefer(None))));
+        // The others are refused, and said again. New calls do not overtake them.
+        wishes.due.extend((2..=99).map(elect));
         assert_eq!(said(&mut wishes, Instant::ZERO + REFUSED), Vec::from_iter((2..=26).chain(34..=40)));
+    }
+
+    #[test]
+    fn equal_wishes_hold_up_no_other() {
+        let mut wishes = Wishes::default();
+        wishes.due.extend((1..=100).map(|call| (call, Wish::Prefer(None))));
+        wishes.due.insert(101, Wish::Voters(Vec::new()));
+        assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter((1..=31).chain([101])));
     }
 }

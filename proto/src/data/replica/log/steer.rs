@@ -206,7 +206,7 @@ impl Replicated {
         self.settle(now);
     }
 
-    /// Asks the leader for something, if there is one. [`Told::Granted`] may name the `call`, which is another number for each wish since this copy
+    /// Asks the leader for something, if one is heard. [`Told::Granted`] may name the `call`, which is another number for each wish since this copy
     /// was opened, and the same for a repetition.
     pub fn wish(&mut self, now: Instant, call: u64, wish: Wish) {
         // Its caller cannot know that yet.
@@ -215,6 +215,8 @@ impl Replicated {
         if let (Phase::Keeping(replica, _), false) = (&self.phase, is_granted) {
             match replica.leader() {
                 Some(leader) if leader == self.me => self.grant(now, (leader, number), wish),
+                // Repetitions would pile up in the lane, and arrive all at once.
+                Some(leader) if !replica.hears(&leader) && !planted!(WishesPileUp) => {}
                 Some(leader) => {
                     let grants = self.others.get(&leader).map_or(0, |it| it.standing.heard_grants);
                     self.send(leader, &Message::Wish(Stamp { number, term: replica.term(), grants }, wish));
