@@ -341,3 +341,36 @@ pub(super) fn barred(crew: &mut Crew) -> Outcome {
     let may = may_publish(crew, NAMES[1])?;
     crew.holds("named: the refusal of a former voter counts no more", may)
 }
+
+/// A member opens the name after that, from records or from a snapshot. What it finds there is no news to the subscriber.
+pub(super) fn from_now_on(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([ALL, KEEP]);
+    crew.found(keep)?;
+    let first = open(crew, 1, MANY)?;
+    publish(crew, 1, &first, 0..3)?;
+    if keep == KEEP {
+        crew.trim(&VOTERS)?;
+    }
+    publish(crew, 1, &first, 3..6)?;
+    drop(first);
+    crew.world.run_for(WATCH)?;
+    let mesh = crew.mesh(DESK)?;
+    let mut items =
+        crew.does(DESK, "events: a subscriber begins", async move { mesh.subscribe(CHANNEL).await })?;
+    crew.world.run_for(WATCH)?;
+    let node = VOTERS[crew.rng.below(3) as usize];
+    let second = open(crew, node, MANY)?;
+    publish(crew, node, &second, 6..7)?;
+    let had = crew.on(DESK, "events: a subscriber gets the last one", async move {
+        let mut had = Vec::new();
+        while had.last() != Some(&6)
+            && let Some(item) = items.next().await
+        {
+            if let Item::Event(event) = item {
+                had.extend_from_slice(&event.bytes);
+            }
+        }
+        had
+    })?;
+    crew.equal("events: a subscriber gets none from before it began", had, vec![6])
+}

@@ -258,6 +258,11 @@ const ALL: &[(&str, Drill)] = &[
     ("a member has thousands of orders", orders::flood),
     ("the leader trims on while a new archive waits for the old one", limits::outrun),
     ("orders wait at a member that is cut off", orders::dammed),
+    ("a caller loses its right while it waits for a record", outdated::reader),
+    ("a snapshot is replaced between two of its pieces", outdated::snapshot),
+    ("a member that lags is asked for a name", outdated::name),
+    ("a subscriber begins while no member serves", events::from_now_on),
+    ("jobs are left when a member goes on from a snapshot", takeovers::backlog),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -269,7 +274,7 @@ pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
 
 /// Marks that a campaign must reach.
 pub(super) fn required() -> impl Iterator<Item = &'static str> {
-    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT, LENT, takeovers::OVERTAKEN])
+    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT, LENT, takeovers::OVERTAKEN, outdated::REPLACED])
 }
 
 /// That of the drill whose turn it is. Each has two in a row, so a new one at the end of the list moves no other.

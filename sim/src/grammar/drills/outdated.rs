@@ -2,6 +2,7 @@
 
 use net_proto::bus::mesh::Hosting;
 use net_proto::time::Duration;
+use net_sdk::call::Cause;
 use net_sdk::net::{EventHost, Item, SdkError};
 use net_sdk::{Guard, Net, Right, rt};
 
@@ -9,8 +10,11 @@ use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, W
 use super::tally::{Kind, OLD, Tally};
 use crate::grammar::visitor::tries;
 use crate::grammar::work::ms;
+use crate::sometimes;
 
 const BUS: &str = "bus";
+/// Else that drill has missed its moment.
+pub(super) const REPLACED: &str = "a snapshot is replaced while a caller fetches it";
 
 /// Not even the first record reaches its disk. It would lag all the same if only its ACKs were ignored.
 pub(super) fn right(crew: &mut Crew) -> Outcome {
@@ -159,4 +163,69 @@ pub(super) fn record(crew: &mut Crew) -> Outcome {
     crew.cuts(node, false);
     let latest = crew.succeeds("latest: a member gets it", &call)?;
     crew.equal("linearizable: the latest is what was confirmed before", latest, last)
+}
+
+/// It is told nothing of the record that ends its wait.
+pub(super) fn reader(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (right, node) = (crew.case([Right::Read, Right::Host]), VOTERS[crew.rng.below(3) as usize]);
+    let (mesh, remote) = (crew.mesh(node)?, crew.remote(node)?);
+    let next = crew.appends(node, Kind::Plain, 0)? + 1;
+    let call = [crew.has_begun(DESK, async move { remote.read(next).await })?];
+    crew.wait("kept: a caller waits for the next record", WATCH / 8, &call)?;
+    let guard = VOTERS.map(|node| crew.id(node)).into_iter().fold(Guard::new([right]), Guard::by);
+    crew.does(node, "error: a guard is set", async move { mesh.guard(LOG, guard).await })?;
+    crew.appends(node, Kind::Marked, 0)?;
+    let answer = crew.ends("error: a call ends", &call[0])?;
+    let is_refused = answer.as_ref().is_err_and(|it| matches!(it.cause(), Cause::NotAllowed));
+    crew.holds(
+        &format!("rights: a caller that has lost {right:?} is refused; it hears {answer:?}"),
+        is_refused,
+    )
+}
+
+/// The first piece is of one snapshot, and the member has another one when it is asked for the second.
+pub(super) fn snapshot(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    (0..3).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    crew.trim(&VOTERS)?;
+    crew.world.run_for(WATCH)?;
+    let node = crew.case([1, 2]);
+    let (remote, old) = (crew.remote(node)?, crew.snapshots(node));
+    VOTERS.into_iter().for_each(|node| crew.world.link(node, DESK).config.cut = true);
+    let call = crew.has_begun(DESK, async move { remote.snapshot::<Tally<OLD>>().await })?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.appends(1, Kind::Plain, 8 * KEEP as usize)?;
+    crew.world.run_for(WATCH / 2)?;
+    sometimes!(REPLACED, crew.snapshots(node).iter().all(|file| !old.contains(file)));
+    crew.cuts(DESK, false);
+    let found = crew.succeeds("state: a caller gets a snapshot", &call)?;
+    crew.holds("state: a member that replaces its snapshot has one", found.is_some())?;
+    let (state, through) = found.unwrap_or_default();
+    let due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
+    crew.equal("state: a snapshot has the records up to its position", state.applied, due)
+}
+
+/// The others have removed what that member lacks, and have a new leader. They could not tell whether they have a name from there.
+pub(super) fn name(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let node = crew.case([3, SPARE]);
+    let slow = crew.remote(node)?;
+    crew.folder(node, RECORDS).stall();
+    crew.trim(&[1, 2])?;
+    crew.elects(2)?;
+    // Else it would find them in memory.
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    let other = crew.remote(1)?;
+    let call = crew.has_begun(DESK, async move { slow.append_name().await })?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.folder(node, RECORDS).go_on();
+    let name = crew.succeeds("available: a caller gets a name", &call)?;
+    let records = [crew.record(Kind::Plain, 0)];
+    let call = async move { other.append_once(name, &records).await };
+    crew.does(DESK, "once: a new name is of use at any member", call).map(drop)
 }

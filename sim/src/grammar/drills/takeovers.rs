@@ -107,3 +107,23 @@ pub(super) fn lenders(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// Jobs pile up without a worker, and no note follows the snapshot. A member that goes on from that hands out exactly those that are left.
+pub(super) fn backlog(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let (mut work, first) = (Work::default(), open(crew, 1, MANY)?);
+    (0..crew.rng.range(1, 3)).try_for_each(|_| work.does(crew, 1, &first))?;
+    crew.world.run_for(WATCH)?;
+    let left = work.next..work.next + 3;
+    publish(crew, 1, &first, left.clone())?;
+    work.next = left.end;
+    crew.trim(&VOTERS)?;
+    drop(first);
+    let heir = crew.case([1, 2]);
+    crew.stops(1)?;
+    crew.open(&[1])?;
+    let second = open(crew, heir, MANY)?;
+    work.does(crew, heir, &second)?;
+    let lost = Vec::from_iter(left.filter(|number| !work.done.contains(number)));
+    crew.equal("jobs: these are lost behind a snapshot", lost, Vec::new())
+}
