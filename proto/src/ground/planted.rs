@@ -248,6 +248,7 @@ bugs! {
     CandidateUnheard: "a voter that hears of a hand-over only from the old leader stands at once",
     WishesFlood: "a member says all its wishes at once, however many there are",
     WishesPileUp: "a member goes on saying its wishes to a leader that it does not hear",
+    LeaverPassedOver: "a leader that cannot feed the new voters hands over to none of those that are to go",
     SilenceForgotten: "a new archive waits at each BASE anew for a member that does not answer",
     LacksTrusted: "a voter that does not hear the only holder of a state counts as having it",
     BlankCounted: "a voter that is back, and has not heard of a fold yet, counts as having its state",

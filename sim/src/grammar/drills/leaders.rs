@@ -3,6 +3,7 @@
 use net_sdk::rt;
 
 use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
+use super::orders::Order;
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -285,4 +286,23 @@ pub(super) fn overheard(crew: &mut Crew) -> Outcome {
     let now = crew.status(2)?.term;
     crew.equal("asked: a hand-over takes one term", now, term + 1)?;
     crew.have_opened(&[SPARE], &calls)
+}
+
+/// It cannot read the oldest records, which the new voters need. Only those that are to lose their votes have trimmed them.
+pub(super) fn relieved(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.closes(1)?;
+    crew.open_as(&[1], &|log| log.keep(ALL))?;
+    crew.trim(&[2, 3])?;
+    crew.latest(1)?;
+    // Else it would find them in memory.
+    crew.closes(1)?;
+    crew.open_as(&[1], &|log| log.keep(ALL))?;
+    crew.elects(1)?;
+    crew.folder(1, RECORDS).fail_reads(crew.files(1, RECORDS, "0").into_iter().take(1).collect());
+    let voters = crew.case([&[SPARE][..], &[1, SPARE]]);
+    let call = Order::Members(voters.into()).begins(crew, 2, false)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.open(&[SPARE])?;
+    crew.succeeds("asked: new voters get their votes", &call)
 }

@@ -263,6 +263,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a member that lags is asked for a name", outdated::name),
     ("a subscriber begins while no member serves", events::from_now_on),
     ("jobs are left when a member goes on from a snapshot", takeovers::backlog),
+    ("a leader cannot feed the new voters, and the other old ones are to go", leaders::relieved),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

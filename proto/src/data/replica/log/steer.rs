@@ -495,25 +495,31 @@ impl Replicated {
         // A follower takes no BASE before it has heard which snapshots its leader has, and a full one takes no others.
         let snapshots = &self.trimming.snapshots;
         let is_able = |node: &EntityId| snapshots.has_heard(node) || snapshots.own().is_none();
-        let fit = || fit().filter(|(_, node)| members.aim.contains(&(*node, true)) && is_able(node));
+        let is_to_vote = |node: &EntityId| members.aim.contains(&(*node, true));
+        let fit =
+            || fit().filter(|(_, node)| is_able(node) && (is_to_vote(node) || !planted!(LeaverPassedOver)));
+        // One that is to lose its vote will do: the new voters may get theirs only from another leader.
+        let relieves = |is: &dyn Fn(&EntityId) -> bool| {
+            let all = fit().filter(|(_, node)| is(node));
+            all.min_by_key(|(distance, node)| (!is_to_vote(node), *distance, *node)).map(|(_, node)| node)
+        };
         // One that has trimmed what this copy cannot give lets the follower begin behind that.
         let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
         if let Some(position) = heard.clone().filter_map(|(_, it)| it.feed.starved_in(replica.term())).min() {
             let has_trimmed =
                 |node: &EntityId| self.others.get(node).is_some_and(|it| it.trimmed >= position);
-            if let Some((_, node)) = fit().filter(|(_, node)| has_trimmed(node)).min() {
+            if let Some(node) = relieves(&has_trimmed) {
                 return Some(node);
             }
         }
         let lag = |had| self.steering.commits.age(now, had);
         let keeps_up = |node: &EntityId| replica.lead.matched(node).is_some_and(|had| lag(had) < LAG / 2);
-        let keeping_up = || fit().filter(|(_, node)| keeps_up(node)).min().map(|(_, node)| node);
         if heard.clone().any(|(_, it)| it.feed.waits_in_vain(now, replica)) {
-            return keeping_up();
+            return relieves(&keeps_up);
         }
         if snapshots.own().is_none()
             && heard.clone().any(|(_, it)| it.feed.is_behind || it.room.is_full())
-            && let Some((_, node)) = fit().filter(|(_, it)| keeps_up(it) && snapshots.has_heard(it)).min()
+            && let Some(node) = relieves(&|it| keeps_up(it) && snapshots.has_heard(it))
         {
             return Some(node);
         }
@@ -526,12 +532,13 @@ impl Replicated {
         // Others commit without its disk, which limits what it takes all the same.
         if lag(replica.durable) >= LAG
             && !planted!(SlowLeads)
-            && let Some(node) = keeping_up()
+            && let Some(node) = relieves(&keeps_up)
         {
             return Some(node);
         }
         let own = own?;
-        let nearer = || fit().filter(|(distance, _)| own.saturating_sub(*distance) > GAIN.max(own / 4));
+        let is_nearer = |distance: Duration| own.saturating_sub(distance) > GAIN.max(own / 4);
+        let nearer = || fit().filter(|(distance, node)| is_to_vote(node) && is_nearer(*distance));
         let (best, nearest) = nearer().min()?;
         // The wait does not begin anew because another one is a little nearer by now.
         let awaited = self.steering.successor.map(|successor| successor.node);
