@@ -208,6 +208,21 @@ fn a_preferred_node_whose_disk_hangs_does_not_get_the_lead_again_and_again() {
 }
 
 #[test]
+fn nobody_waits_for_a_successor_whose_disk_hangs_in_its_vote() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).timeouts(secs(5), secs(16)));
+    let log = all.log(1);
+    all.on(1, async move { log.elect(id(1)).await.expect("it leads") });
+    all.run_for(secs(5));
+    all.world.disk(2, "node/net-logs/orders").stall();
+    let (log, begin) = (all.log(1), all.world.now());
+    all.on(1, async move { rt::timeout(100 * MS, log.elect(id(2))).await.expect_err("it hangs") });
+    all.append(0);
+    let took = all.world.now() - begin;
+    assert!(took < secs(3), "{took:?} is more than a hang takes to show, and a round is 5 s");
+}
+
+#[test]
 fn records_go_on_while_somebody_elects_a_voter_whose_disk_hangs() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.replicas(3));

@@ -36,6 +36,8 @@ impl Replica {
             // Its leader has met a candidate, as its own successor is. That one's call for votes may take longer to come here.
             if say == Say::Over && self.leader == Some(from) && !planted!(CandidateUnheard) {
                 self.wait_for_candidate();
+            } else if say == Say::Over {
+                self.end_without_candidate(out);
             }
             self.adopt(term, out);
         }
@@ -87,6 +89,11 @@ impl Replica {
             }
             Say::Fork { ends } => self.forked(from, replica, &ends),
         }
+    }
+
+    /// If it leads, it says OVER before it goes on to a later term in which it knows no candidate. Else its followers would wait for one.
+    pub(super) fn end_without_candidate(&self, out: &mut Vec<Out>) {
+        self.lead.progress.keys().for_each(|follower| self.say(*follower, Say::Over, out));
     }
 
     /// A later term began.

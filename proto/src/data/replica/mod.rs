@@ -443,6 +443,7 @@ impl Replica {
                 self.lead.moving.take_if(|it| it.until <= now && !planted!(HandOverStays))
                 && moving.has_ended_term
             {
+                self.end_without_candidate(out);
                 self.adopt(self.kept.term + 1, out);
             }
         } else if self.wake.is_some_and(|wake| wake <= now) {

@@ -141,7 +141,7 @@ fn the_table_holds() {
         (1, -1, Say::Check { round: 1 }, ["follower OVER", "asking OVER", "candidate OVER", "leader"]),
         (1, 0, Say::Echo { round: 1 }, ["follower", "asking", "candidate", "leader"]),
         (1, 0, Say::Over, ["follower", "asking", "candidate", "leader"]),
-        (1, 1, Say::Over, ["follower", "follower", "follower", "follower OVER"]),
+        (1, 1, Say::Over, ["follower", "follower", "follower", "follower OVER OVER"]),
     ];
     for (from, later, say, expected) in rows {
         for (mut replica, expected) in states().into_iter().zip(expected) {
