@@ -1,11 +1,13 @@
 //! A member that keeps everything takes from other archives what the leader has trimmed, and something is in the way for a moment.
 
+use net_sim::plan::DiskFault;
+
 use crate::common::machines::{Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
 use crate::forgetful::backup;
 use crate::holes::{elect, members};
-use crate::mended::{read, write};
+use crate::mended::{LOG, read, write};
 
 /// Machine 0 leads and trims. The new archive 3 has just got its first records from the archive 2.
 fn fetching(archives: u32) -> (Machines, Vec<u64>) {
@@ -60,4 +62,57 @@ fn a_dead_archive_is_not_waited_for_while_another_one_has_all() {
     all.crash(2);
     all.run_for(secs(15));
     assert!(all.is_open(3));
+}
+
+/// Machine 0 appends so many records of a MiB, five a second. Their positions.
+fn megabytes(all: &mut Machines, count: u32) -> Vec<u64> {
+    let append = |_| {
+        all.run_for(200 * MS);
+        let log = all.log(0);
+        all.on(0, async move { log.append(vec![7; 1 << 20]).expect("room").await.expect("a majority") })
+    };
+    (0..count).map(append).collect()
+}
+
+/// Each MiB takes 750 ms to be read, and as long to be written, in three steps.
+#[test]
+fn a_new_archive_asks_for_the_next_records_while_it_writes() {
+    let mut all = Machines::apart(&[""; 4], |_, _| MS);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    megabytes(&mut all, 16);
+    all.run_for(secs(3));
+    all.world.disk(2, LOG).worsen(0, &DiskFault::Slow(750 * MS));
+    all.world.disk(3, LOG).worsen(0, &DiskFault::Slow(250 * MS));
+    let begin = all.world.now();
+    all.open([3], |log| log.learner());
+    let log = all.log(3);
+    all.on(3, async move { log.latest().await.expect("a majority") });
+    let took = all.world.now() - begin;
+    assert!(took < secs(22), "{took:?}: one after the other takes over 24 s");
+}
+
+/// The new one has not caught up since, and the leader trims what it lacks once more.
+#[test]
+fn an_archive_that_was_waited_for_in_vain_is_asked_again_when_it_is_back() {
+    let mut all = Machines::apart(&[""; 4], |_, _| MS);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    write(&mut all, 0, 600);
+    all.crash(2);
+    all.run_for(secs(3));
+    all.open([3], |log| log.learner());
+    all.run_for(secs(1));
+    megabytes(&mut all, 8);
+    let link = &mut all.world.link(0, 3).config;
+    (link.rate, link.queue) = (Some(2_000_000), 64 << 10);
+    all.run_for(secs(8));
+    all.start(2);
+    all.open([2], |log| log.existing());
+    all.log(2);
+    let written = megabytes(&mut all, 24);
+    all.world.link(0, 3).config.rate = None;
+    assert_eq!(read(&mut all, 3, &written), written);
 }

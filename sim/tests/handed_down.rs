@@ -276,11 +276,13 @@ fn members_fails_if_the_new_archive_has_the_first_records_and_the_last_but_not_a
     let mut all = one_archive(600, |_, _| MS);
     let disk = all.world.disk(2, LOG);
     disk.worsen(0, &DiskFault::Slow(100 * MS));
+    // Else it would have all of them in memory before the first one is written.
+    all.world.disk(1, LOG).worsen(0, &DiskFault::Slow(secs(1)));
     all.open([2], ReplicatedLogBuilder::existing);
     let has_record = |_: &str, bytes: &[u8]| bytes.windows(64).any(|it| it == &RECORD[..64]).then_some(());
     all.world.eventually(secs(30), "it has some", |_| disk.find_synced(has_record).is_some()).unwrap();
     all.crash(1);
-    disk.mend(0);
+    [1, 2].into_iter().for_each(|host| all.world.disk(host, LOG).mend(0));
     all.run_for(secs(80));
     // So both have the same last gap.
     write(&mut all, 100, MS);

@@ -155,3 +155,23 @@ fn a_member_whose_disk_hangs_gives_no_name_that_nobody_can_use() {
     });
     assert!(said.is_none(), "{said:?}");
 }
+
+#[test]
+fn all_that_fifteen_members_may_have_under_way_fits_into_the_task_of_their_leader() {
+    let mut all = Machines::new(&[""; 16]);
+    all.open(0..16, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    (0..16).for_each(|host| drop(all.log(host)));
+    all.run_for(secs(2));
+    let term = all.status(0).term;
+    all.world.starve(0, Some("net log"));
+    for host in (1..16).flat_map(|host| [host; 64]) {
+        let (log, other) = (all.log(host), all.log(host));
+        all.begin(host, async move { log.append_once(log.append_name(), &["one"]).await });
+        all.begin(host, async move { other.prefer(None).await });
+    }
+    all.run_for(20 * MS);
+    all.world.starve(0, None);
+    all.run_for(secs(2));
+    assert_eq!(all.status(0).term, term);
+}

@@ -7,8 +7,8 @@ use net_proto::time::{Duration, Instant};
 
 use super::{Group, LogError};
 
-/// So many wishes are under way at most: the leader's task has room for 1,024 messages of its 15 members.
-const UNDER_WAY: usize = 32;
+/// So many wishes are under way at most: the leader's task has room for 1,024 messages, and each of 15 members may have 48 submissions, too.
+const UNDER_WAY: usize = 16;
 /// A refusal has no answer, so a wish counts as under way for this long at most.
 const REFUSED: Duration = Duration::from_millis(250);
 
@@ -125,14 +125,14 @@ mod tests {
     fn wishes_take_turns_when_more_are_due_than_may_be_under_way() {
         let mut wishes = Wishes::default();
         let elect = |call: u64| (call, Wish::Leader(EntityId([call as u8; 32])));
-        wishes.due.extend((1..=40).map(elect));
-        assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter(1..=32));
+        wishes.due.extend((1..=20).map(elect));
+        assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter(1..=16));
         assert!(said(&mut wishes, Instant::ZERO).is_empty());
         wishes.grant(1, 5);
-        assert_eq!(said(&mut wishes, Instant::ZERO), [33]);
+        assert_eq!(said(&mut wishes, Instant::ZERO), [17]);
         // The others are refused, and said again. New calls do not overtake them.
         wishes.due.extend((2..=99).map(elect));
-        assert_eq!(said(&mut wishes, Instant::ZERO + REFUSED), Vec::from_iter((2..=26).chain(34..=40)));
+        assert_eq!(said(&mut wishes, Instant::ZERO + REFUSED), Vec::from_iter((2..=14).chain(18..=20)));
     }
 
     #[test]
@@ -140,6 +140,6 @@ mod tests {
         let mut wishes = Wishes::default();
         wishes.due.extend((1..=100).map(|call| (call, Wish::Prefer(None))));
         wishes.due.insert(101, Wish::Voters(Vec::new()));
-        assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter((1..=31).chain([101])));
+        assert_eq!(said(&mut wishes, Instant::ZERO), Vec::from_iter((1..=15).chain([101])));
     }
 }

@@ -1,6 +1,7 @@
 //! A copy that lacks records which its leader cannot send. It puts the BASE or the hole off, takes what other members still have, and goes
 //! on behind the rest once it has snapshots for that.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem::{discriminant, replace, take};
 
@@ -28,6 +29,8 @@ pub(super) struct Base {
     /// Who may have the records, the leader first.
     sources: Vec<EntityId>,
     search: Search,
+    /// Some have come, so it asks for the next ones while it writes.
+    has_records: bool,
     /// For so many seconds none have come.
     idle: u8,
     /// It does without those that it still lacks.
@@ -36,10 +39,10 @@ pub(super) struct Base {
 }
 
 /// The members that a copy has waited for in vain since it had last caught up. Under load that wait brings the next BASE about: if it waited
-/// for them again, it would never catch up.
+/// for them again, it would never catch up. So they are asked only if they seem well by then.
 #[derive(Debug, Default)]
 pub(super) struct Forgone {
-    nodes: Vec<EntityId>,
+    nodes: BTreeSet<EntityId>,
     /// That counts only for this link with a leader.
     link: u64,
 }
@@ -117,7 +120,7 @@ impl Replicated {
         let is_alike =
             |base: &Base| base.link == link && discriminant(&base.frame.say) == discriminant(&frame.say);
         if let Some(earlier) = self.base.take().filter(is_alike) {
-            self.base = Some(Base { frame, at, voters, ..earlier });
+            self.base = Some(Base { frame, at, voters, has_records: false, ..earlier });
             return None;
         }
         if replace(&mut self.forgone.link, link) != link || planted!(SilenceForgotten) {
@@ -126,9 +129,20 @@ impl Replicated {
         // For those of a hole the leader has asked them all.
         let sources =
             if let Say::Base { .. } = frame.say { self.sources(leader, &members) } else { Vec::new() };
-        let ((search, missing), has_searched) = (Default::default(), sources.is_empty());
-        self.base =
-            Some(Base { leader, link, frame, at, voters, sources, search, idle: 0, has_searched, missing });
+        let ((search, has_records, idle, missing), has_searched) = (Default::default(), sources.is_empty());
+        self.base = Some(Base {
+            leader,
+            link,
+            frame,
+            at,
+            voters,
+            sources,
+            search,
+            has_records,
+            idle,
+            has_searched,
+            missing,
+        });
         None
     }
 
@@ -136,7 +150,11 @@ impl Replicated {
         let others = members.voters().map(|voter| voter.node).chain(self.archive.map(|(node, _)| node));
         // Who keeps only the newest records may have no room for all that others have.
         let others = others.filter(|node| self.trimming.keep.is_none() && *node != self.me);
-        [leader].into_iter().chain(others.filter(|node| !self.forgone.nodes.contains(node))).collect()
+        let is_well = |it: &Other| it.is_up && !it.is_silent && !it.pulls.is_owed() && !it.room.is_full();
+        let is_asked = |node: &EntityId| {
+            !self.forgone.nodes.contains(node) || self.others.get(node).is_some_and(is_well)
+        };
+        [leader].into_iter().chain(others.filter(is_asked)).collect()
     }
 
     /// Asks for the next records before the base, or begins there. Whether it did that.
@@ -234,7 +252,8 @@ impl Replicated {
             base.idle = base.idle.saturating_add(1);
         }
         // No faster than the disk takes them, and not before that is rid of what was given up.
-        if !replica.writes.is_empty() {
+        let is_writing = !replica.writes.is_empty();
+        if is_writing && !(base.has_records && self.disk.has_room(0)) {
             return;
         }
         let heard = base.sources.iter().filter(|node| replica.hears(node));
@@ -242,6 +261,9 @@ impl Replicated {
         let from = replica.committed + 1;
         if let Some(node) = base.search.turn(now, from, heard) {
             return self.pull(node, Need::Base, from, base.at.position);
+        }
+        if is_writing {
+            return;
         }
         // A voter does not wait: the log may stand until it has answered.
         let has_time = !base.counts_on(replica.copy());
@@ -281,6 +303,7 @@ impl Replicated {
                 if replica.committed < from {
                     return base.search.pass(node, Lack::ForNow);
                 }
+                base.has_records = true;
                 (base.idle, self.archive) = (0, self.trimming.keep.is_none().then_some((node, RESTART)));
             }
             Answer::NotNow => base.search.pass(node, Lack::ForNow),

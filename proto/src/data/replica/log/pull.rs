@@ -49,6 +49,13 @@ pub(super) struct Pulls {
     pages: [Option<Cursor>; 2],
 }
 
+impl Pulls {
+    /// Whether the other has yet to answer.
+    pub const fn is_owed(&self) -> bool {
+        self.sent.is_some()
+    }
+}
+
 /// Why a member has not given a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lack {

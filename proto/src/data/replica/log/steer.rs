@@ -532,7 +532,7 @@ impl Replicated {
         // Others commit without its disk, which limits what it takes all the same.
         if lag(replica.durable) >= LAG
             && !planted!(SlowLeads)
-            && let Some(node) = relieves(&keeps_up)
+            && let Some(node) = relieves(&|it| keeps_up(it) && is_to_vote(it))
         {
             return Some(node);
         }
