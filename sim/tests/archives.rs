@@ -1,5 +1,7 @@
 //! A member that keeps everything takes from other archives what the leader has trimmed, and something is in the way for a moment.
 
+use std::time::Duration;
+
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -9,12 +11,18 @@ use crate::forgetful::backup;
 use crate::holes::{elect, members};
 use crate::mended::{LOG, read, write};
 
-/// Machine 0 leads and trims. The new archive 3 has just got its first records from the archive 2.
-fn fetching(archives: u32) -> (Machines, Vec<u64>) {
-    let mut all = Machines::apart(&[""; 4], |_, _| 5 * MS);
+/// Three voters so far apart, of which so many keep everything. Machine 0 leads and trims.
+fn founded(archives: u32, delay: Duration) -> Machines {
+    let mut all = Machines::apart(&[""; 4], |_, _| delay);
     all.open(0..3 - archives, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
     all.open(3 - archives..3, |log| log.voters([0, 1, 2].map(id)));
     elect(&mut all, 0);
+    all
+}
+
+/// The new archive 3 has just got its first records from the archive 2.
+fn fetching(archives: u32) -> (Machines, Vec<u64>) {
+    let mut all = founded(archives, 5 * MS);
     let written = write(&mut all, 0, 600);
     all.open([3], |log| log);
     while !backup(&all, 3).iter().any(|(_, it)| it.chunks(64).any(|it| it == [7; 64])) {
@@ -77,10 +85,7 @@ fn megabytes(all: &mut Machines, count: u32) -> Vec<u64> {
 /// Each MiB takes 750 ms to be read, and as long to be written, in three steps.
 #[test]
 fn a_new_archive_asks_for_the_next_records_while_it_writes() {
-    let mut all = Machines::apart(&[""; 4], |_, _| MS);
-    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
-    all.open([2], |log| log.voters([0, 1, 2].map(id)));
-    elect(&mut all, 0);
+    let mut all = founded(1, MS);
     megabytes(&mut all, 16);
     all.run_for(secs(3));
     all.world.disk(2, LOG).worsen(0, &DiskFault::Slow(750 * MS));
@@ -96,10 +101,7 @@ fn a_new_archive_asks_for_the_next_records_while_it_writes() {
 /// The new one has not caught up since, and the leader trims what it lacks once more.
 #[test]
 fn an_archive_that_was_waited_for_in_vain_is_asked_again_when_it_is_back() {
-    let mut all = Machines::apart(&[""; 4], |_, _| MS);
-    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
-    all.open([2], |log| log.voters([0, 1, 2].map(id)));
-    elect(&mut all, 0);
+    let mut all = founded(1, MS);
     write(&mut all, 0, 600);
     all.crash(2);
     all.run_for(secs(3));
