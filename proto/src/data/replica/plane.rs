@@ -3,6 +3,8 @@
 //! The plane knows no frames. It tells a [`Replicated`](super::Replicated) whom it can talk to, carries its messages, and lets only
 //! nodes through that may host the log's name.
 //!
+//! A log that does not keep up with its messages slows their senders: its lanes get no credit back until it has [taken](Command::Taken) more.
+//!
 //! Silence is mutual. A node that hears nothing gets neither acknowledgements nor credit, so what its logs say stays behind their records,
 //! while its questions go on arriving. So it opens a lane without a name, which waits for neither: *I do not hear you*, until that is closed.
 
@@ -19,7 +21,7 @@ use crate::authority::{Pass, Right};
 use crate::identity::EntityId;
 use crate::lane::{Effects, Ended, In, Lane, LaneSpec, Plane, Refusal, Silence};
 use crate::session::Peer;
-use crate::stream::{Allowance, Mode};
+use crate::stream::{Allowance, Mode, charge};
 use crate::time::{Duration, Instant, Reason};
 
 /// The plane's number on the wire. Compositions give it the same.
@@ -32,6 +34,8 @@ const PIECE: usize = 64 << 10;
 const CREDIT: Allowance = Allowance::Unpooled;
 /// Bytes that wait for one lane. Who is further behind gets a new one.
 const MAX_QUEUED: usize = 16 << 20;
+/// While messages that [weigh](Link::weight) more than this wait for a log, its lanes get no credit back, and it gets no new ones.
+pub const BACKLOG: u64 = 4 << 20;
 /// After a lane ended, the next one is opened so much later; after each further one twice as late, up to 6.4 s.
 const RETRY: Duration = Duration::from_millis(100);
 /// Round trips are looked at so often, while there is anything else to do.
@@ -78,6 +82,13 @@ pub enum Command {
         /// The message.
         message: Bytes,
     },
+    /// It has dealt with messages. It may gather a part of the [`BACKLOG`] before it says so.
+    Taken {
+        /// Its number.
+        seat: u64,
+        /// Their [weight](Link::weight).
+        weight: u64,
+    },
     /// It is closed.
     Close {
         /// Its number.
@@ -108,6 +119,13 @@ pub enum Link {
     Refuses,
 }
 
+impl Link {
+    /// What it counts towards the [`BACKLOG`], in bytes: as much as a message takes of a lane's credit, and else nothing.
+    pub fn weight(&self) -> u64 {
+        if let Self::Came(message) = self { charge(message.len()) } else { 0 }
+    }
+}
+
 /// What the plane tells a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
@@ -126,6 +144,14 @@ struct Seat {
     wanted: BTreeSet<EntityId>,
     /// Connected nodes that speak another version.
     foreign: BTreeSet<EntityId>,
+    /// The weight of the messages that the log was given, and has not taken.
+    backlog: u64,
+}
+
+impl Seat {
+    const fn is_behind(&self) -> bool {
+        self.backlog > BACKLOG
+    }
 }
 
 /// A node, and a log that is open here.
@@ -170,6 +196,8 @@ pub struct ReplicaPlane {
     rtts: BTreeMap<EntityId, Option<Duration>>,
     measures: Instant,
     closing: Vec<(Lane, u16)>,
+    /// Credit that lanes have yet to get back, in bytes.
+    owed: BTreeMap<Lane, u64>,
     /// What logs are to hear once it was [judged](Self::judge): a message with the answer by which its sender was let in.
     news: Vec<(Event, Option<Pass>)>,
     events: VecDeque<Event>,
@@ -199,6 +227,7 @@ impl ReplicaPlane {
             rtts: BTreeMap::new(),
             measures: Instant::ZERO,
             closing: Vec::new(),
+            owed: BTreeMap::new(),
             news: Vec::new(),
             events: VecDeque::new(),
             links: 0,
@@ -226,8 +255,21 @@ impl ReplicaPlane {
                     continue;
                 }
             }
+            self.seats.get_mut(&event.seat).into_iter().for_each(|it| it.backlog += event.what.weight());
             self.events.push_back(event);
         }
+    }
+
+    /// Gives lanes their credit back, unless their log is behind.
+    fn give_credit(&mut self, fx: &mut dyn Effects) {
+        self.owed.retain(|lane, owed| {
+            let seat = self.lanes.get(lane).and_then(|(_, seat)| self.seats.get(seat));
+            let is_behind = seat.is_some_and(Seat::is_behind);
+            if !is_behind {
+                fx.consumed(*lane, *owed as usize);
+            }
+            is_behind
+        });
     }
 
     fn up(&mut self, key: Key) {
@@ -403,6 +445,10 @@ impl ReplicaPlane {
             };
             line.pass = Some(pass);
         }
+        // A new link would bring new credit.
+        if line.link.is_none() && seat.is_behind() {
+            return;
+        }
         let Some(lane) = line.lane else {
             let head = [&[VERSION], seat.name.as_bytes()].concat();
             let spec =
@@ -486,6 +532,7 @@ impl Plane for ReplicaPlane {
             In::Back(peer) => self.hear(peer, true),
             In::Opened(peer, lane, head) => self.opened(peer, lane, head),
             In::Msg(_, lane, _, piece) => {
+                *self.owed.entry(lane).or_default() += charge(piece.len());
                 if let Some(key) = self.lanes.get(&lane).copied() {
                     self.came(key, piece);
                 }
@@ -523,8 +570,8 @@ impl Plane for ReplicaPlane {
                     self.command(now, Command::Close { seat: earlier });
                 }
                 self.names.insert(name.clone(), seat);
-                self.seats
-                    .insert(seat, Seat { name, silence, wanted: BTreeSet::new(), foreign: BTreeSet::new() });
+                let (wanted, foreign) = Default::default();
+                self.seats.insert(seat, Seat { name, silence, wanted, foreign, backlog: 0 });
             }
             Command::Want { seat, nodes } => {
                 let Some(open) = self.seats.get_mut(&seat) else { return };
@@ -542,6 +589,13 @@ impl Plane for ReplicaPlane {
                     self.cut(key, Some(OVER));
                 }
                 self.dirty.insert(key);
+            }
+            Command::Taken { seat, weight } => {
+                let Some(open) = self.seats.get_mut(&seat) else { return };
+                if open.is_behind() {
+                    self.dirty.extend(self.lines.keys().filter(|key| key.1 == seat));
+                }
+                open.backlog = open.backlog.saturating_sub(weight);
             }
             Command::Close { seat } => {
                 let Some(Seat { name, .. }) = self.seats.remove(&seat) else { return };
@@ -581,6 +635,7 @@ impl Plane for ReplicaPlane {
         }
         self.measure(fx);
         self.judge(fx);
+        self.give_credit(fx);
         for (lane, code) in self.closing.drain(..) {
             fx.close(lane, code);
         }
@@ -605,6 +660,10 @@ impl Plane for ReplicaPlane {
 
     fn admit(&self, kind: u8) -> Result<(), Refusal> {
         if kind == KIND { Ok(()) } else { Err(Refusal::UnknownKind(kind)) }
+    }
+
+    fn holds(&self, _: u8) -> bool {
+        true
     }
 
     fn counts_acks(&self, _: u8) -> bool {
@@ -635,6 +694,8 @@ mod tests {
         closed: Vec<(Lane, u16)>,
         /// How many lanes without a name were opened. No others are.
         complaints: u32,
+        /// The credit that was given back.
+        credit: usize,
     }
 
     impl Effects for Here {
@@ -661,7 +722,9 @@ mod tests {
         fn close(&mut self, lane: Lane, code: u16) {
             self.closed.push((lane, code));
         }
-        fn consumed(&mut self, _: Lane, _: usize) {}
+        fn consumed(&mut self, _: Lane, len: usize) {
+            self.credit += len;
+        }
         fn store(&mut self, _: Ticket, _: StoreOp) {}
         fn job(&mut self, _: Ticket, _: Job) {}
     }
@@ -706,6 +769,51 @@ mod tests {
             assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
             assert_eq!(here.closed.pop(), (!closes).then_some((lane, NO_RIGHT)));
         }
+    }
+
+    #[test]
+    fn lanes_get_no_credit_back_while_their_log_is_behind() {
+        const FIT: usize = BACKLOG as usize / 64;
+        for ending in [Command::Taken { seat: 1, weight: 2 * 64 }, Command::Close { seat: 1 }] {
+            let (now, peer) = (Instant::ZERO, forge::peer(1, 1));
+            let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+            let [orders, other] = [0, 1].map(|number| forge::lane(number, 0, KIND));
+            plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
+            for (seat, name, lane) in [(1, "orders", orders), (2, "other", other)] {
+                plane.command(now, Command::Open { seat, name: name.into(), silence: PAUSE });
+                plane.handle(now, In::Opened(peer, lane, &[&[VERSION], name.as_bytes()].concat()));
+            }
+            plane.drain(&mut here);
+            let mut credit_after = |lane, count| {
+                (0..count).for_each(|_| plane.handle(now, In::Msg(peer, lane, 0, b"\0one")));
+                plane.drain(&mut here);
+                mem::take(&mut here.credit) / 64
+            };
+            assert_eq!(
+                [credit_after(orders, FIT), credit_after(orders, 2), credit_after(other, 3)],
+                [FIT, 0, 3]
+            );
+            plane.command(now, ending);
+            plane.drain(&mut here);
+            assert_eq!(here.credit, 2 * 64);
+        }
+    }
+
+    #[test]
+    fn a_log_that_is_behind_gets_a_new_link_only_when_it_has_taken_more() {
+        let (now, peer) = (Instant::ZERO, forge::peer(1, 1));
+        let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+        let [first, second] = [0, 1].map(|number| forge::lane(number, 0, KIND));
+        plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
+        plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
+        plane.handle(now, In::Opened(peer, first, b"\x08orders"));
+        plane.drain(&mut here);
+        (0..5).for_each(|_| plane.handle(now, In::Msg(peer, first, 0, &alloc::vec![0; 1_000_000])));
+        let weight = heard(&mut plane, &mut here).iter().map(Link::weight).sum();
+        plane.handle(now, In::Opened(peer, second, b"\x08orders"));
+        assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
+        plane.command(now, Command::Taken { seat: 1, weight });
+        assert_eq!(heard(&mut plane, &mut here), [Link::Up(2)]);
     }
 
     #[test]

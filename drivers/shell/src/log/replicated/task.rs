@@ -11,7 +11,7 @@ use net_proto::identity::EntityId;
 use net_proto::lane::Member;
 use net_proto::log::Tail;
 use net_proto::node::Builtin;
-use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
+use net_proto::replica::plane::{BACKLOG, Command, Event, Link, ReplicaPlane};
 use net_proto::replica::{Replicated, Stall, Status, Submission, Told};
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
@@ -27,8 +27,9 @@ use crate::runtime::Timer;
 
 /// After so many rounds the task lets others run, and takes its messages: readers that are answered at once may never leave it idle.
 const ROUNDS: u32 = 128;
-/// Events of the plane that wait for the task. Should more come, all links begin anew.
-const EVENTS: usize = 1024;
+/// Events of the plane that wait for the task: four times as many as the smallest messages make of a [`BACKLOG`]. Members that keep to the
+/// protocol are held up by credit long before. Should more come, all links begin anew.
+const EVENTS: usize = 1 << 18;
 /// How long a log that is closed waits for what was appended to be committed; and its receipts for the disk after that.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -41,6 +42,8 @@ pub(super) struct Task {
     timer: Box<dyn Timer>,
     /// The log's number at the plane.
     seat: Option<u64>,
+    /// The weight of the messages that it has taken since it last told the plane.
+    taken: u64,
     wanted: BTreeSet<EntityId>,
     linked: BTreeSet<EntityId>,
     /// Wanted nodes with which it cannot talk for lack of a right, once it has warned of that.
@@ -77,6 +80,7 @@ impl Task {
             copy,
             storage,
             seat: None,
+            taken: 0,
             wanted: BTreeSet::new(),
             linked: BTreeSet::new(),
             barred: BTreeSet::new(),
@@ -111,6 +115,7 @@ impl Task {
                 feed = self.enter();
                 continue;
             }
+            self.count(&what);
             match what {
                 Link::Up(_) => {
                     self.linked.insert(node);
@@ -155,6 +160,15 @@ impl Task {
         }
     }
 
+    /// Tells the plane now and then how much it has taken.
+    fn count(&mut self, what: &Link) {
+        self.taken += what.weight();
+        if let Some(seat) = self.seat.filter(|_| self.taken >= BACKLOG / 4) {
+            let weight = mem::take(&mut self.taken);
+            self.command(Command::Taken { seat, weight });
+        }
+    }
+
     /// Else the node would only seem to be away. A founder also tries peers that have nothing to do with the log.
     fn warn_of_right(&mut self, node: EntityId, is_own: bool) {
         let Status { members, awaited, .. } = self.copy.status();
@@ -179,7 +193,9 @@ impl Task {
     }
 
     fn enter(&mut self) -> Feed<Builtin, Control> {
-        let feed = Planes::subscribe(&self.planes, EVENTS);
+        let room = if net_proto::planted!(InboxOverflows) { 1_024 } else { EVENTS };
+        let feed = Planes::subscribe(&self.planes, room);
+        self.taken = 0;
         let seat = *self.seat.insert(feed.number());
         self.command(Command::Open { seat, name: self.how.name.clone(), silence: self.how.silence });
         self.command(Command::Want { seat, nodes: self.wanted.clone() });

@@ -7,7 +7,7 @@ use net_proto::time::{Duration, Instant};
 
 use super::{Group, LogError};
 
-/// So many wishes are under way at most: the leader's task has room for 1,024 messages, and each of 15 members may have 48 submissions, too.
+/// So many wishes are under way at most. Thousands of calls that repeat theirs would fill the link to the leader, and hold up records.
 const UNDER_WAY: usize = 16;
 /// A refusal has no answer, so a wish counts as under way for this long at most.
 const REFUSED: Duration = Duration::from_millis(250);
