@@ -39,7 +39,7 @@ use super::saved::Offers;
 use super::status::Status;
 use super::upkeep::Room;
 use super::writers::{Intake, Outbox, Outcome, Submission};
-use super::{In, Kept, Lineage, MAX_MEMBERS, Out, Replica, Say, Site};
+use super::{Frame, In, Kept, Lineage, MAX_MEMBERS, Out, Replica, Say, Site};
 use crate::codec::Wire;
 use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
@@ -661,6 +661,7 @@ impl Replicated {
     }
 
     fn came(&mut self, now: Instant, from: EntityId, message: Message) {
+        let awaits = self.awaits_winner(now);
         let Some(other) = self.others.get_mut(&from) else { return };
         other.was_led |= matches!(message, Message::Hello(Stand::Diverged(.., true)));
         match message {
@@ -683,6 +684,8 @@ impl Replicated {
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),
+            Message::Frame(Frame { term, say: Say::Vote { is_asking: true, .. }, .. })
+                if awaits == Some(term) => {}
             Message::Frame(frame) => {
                 let leads = matches!(&self.phase, Phase::Keeping(replica, _) if replica.is_leader());
                 match frame.say {

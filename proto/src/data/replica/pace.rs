@@ -86,12 +86,15 @@ impl Pace {
         self.patience().saturating_mul(1 << tries.min(16)).min(self.for_elections().most)
     }
 
+    /// By then the call for votes of the one before it in the order has come, and the first batch of one that has got its vote.
+    pub fn step(&self) -> Duration {
+        let Timeouts { least, most } = self.for_elections();
+        self.rtt.saturating_mul(2).saturating_add(self.sync).clamp(least / 9, most / 4)
+    }
+
     /// How long it waits before it stands, at this place in the order and after so many attempts in vain.
     pub fn delay(&self, place: u32, tries: u32) -> Duration {
-        let Timeouts { least, most } = self.for_elections();
-        // By then the call for votes of the one before it has come.
-        let step = self.rtt.saturating_mul(2).saturating_add(self.sync).clamp(least / 9, most / 4);
-        let place = step.saturating_mul(place);
+        let (place, most) = (self.step().saturating_mul(place), self.for_elections().most);
         let Some(tries) = tries.checked_sub(1) else { return place };
         // Later rounds are further apart, so that one of them is over before the next one begins.
         let times = 1 << tries.min(3).max(self.lost.min(16));

@@ -102,6 +102,10 @@ pub(super) struct Steering {
     taken: VecDeque<Taken>,
     /// Where its log ended in its last hand-over.
     let_go: Option<Place>,
+    /// Its vote waits for the disk;
+    is_voting: bool,
+    /// and for the one that has left last, the term and until when the winner may be unheard.
+    voted: Option<(u64, Instant)>,
     attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
@@ -240,6 +244,14 @@ impl Replicated {
             (standing.distance, standing.is_unfit) = (distance, distance.is_none());
         }
         self.steering.placed = None;
+    }
+
+    /// Its term, if it has just voted in that: the candidate may have won, and not been heard yet. Who asks for another election now is not answered.
+    pub(super) fn awaits_winner(&self, now: Instant) -> Option<u64> {
+        let (Phase::Keeping(replica, _), Some((term, until))) = (&self.phase, self.steering.voted) else {
+            return None;
+        };
+        (now < until && term == replica.term() && !planted!(VoteDoubted)).then_some(term)
     }
 
     /// A wish has come, which may have been on its way for long. It must not undo what others were told since, in this term or in another one.
@@ -409,6 +421,11 @@ impl Replicated {
             steering.leader = leader;
         }
         steering.commits.note(now, replica.committed);
+        let was_voting = mem::replace(&mut steering.is_voting, replica.owes_grant.is_some());
+        if was_voting && !steering.is_voting && replica.kept.vote != 0 {
+            steering.voted = Some((term, now + replica.pace.step()));
+        }
+        steering.voted.take_if(|_| leader.is_some());
 
         let elected = steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
         if let Some(attempt) = steering.attempt.as_mut().filter(|it| !it.is_over) {
