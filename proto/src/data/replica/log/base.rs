@@ -170,6 +170,7 @@ impl Replicated {
         // Then it is this node that is cut off, and the silence of the others says nothing.
         if !replica.hears(&base.leader) {
             self.base = Some(Base { search: Search::default(), idle: 0, ..base });
+            self.others.values_mut().for_each(|other| other.pulls.waited = 0);
             return false;
         }
         let has_all = replica.has(base.at);
@@ -250,6 +251,11 @@ impl Replicated {
                 *left = left.saturating_sub(1);
             }
             base.idle = base.idle.saturating_add(1);
+            // Else it may be this node that is cut off. And a leader that does not answer has its time once it leads no more.
+            let counts = self.others.get(&base.leader).is_some_and(|it| !it.pulls.is_owed());
+            for Other { pulls, .. } in self.others.values_mut().filter(|it| counts && it.pulls.is_owed()) {
+                pulls.waited = pulls.waited.saturating_add(1);
+            }
         }
         // No faster than the disk takes them, and not before that is rid of what was given up.
         let is_writing = !replica.writes.is_empty();
@@ -270,7 +276,8 @@ impl Replicated {
         let awaits_archive = has_time && matches!(self.archive, Some((_, 1..)));
         // The leader is waited for as long as it leads. Others count as heard, too, while this node is cut off for less than its `silence`.
         let is_awaited = |(node, it): (&EntityId, &Other)| {
-            let may_answer = replica.hears(node) && (has_time || !it.standing.hangs) && base.idle <= RESTART;
+            let waited = if planted!(PullAwaitedAnew) { base.idle } else { base.idle.max(it.pulls.waited) };
+            let may_answer = replica.hears(node) && (has_time || !it.standing.hangs) && waited <= RESTART;
             base.search.lack_of(node) == Some(Lack::Late) && (*node == base.leader || may_answer)
         };
         let awaits_answer = self.others.iter().any(is_awaited);

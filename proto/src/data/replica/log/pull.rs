@@ -43,6 +43,8 @@ pub(super) struct Pulls {
     /// That of this copy, and whether the other has said COMING to it.
     sent: Option<(Need, Pull)>,
     is_coming: bool,
+    /// For so many seconds a base has waited for that, under whichever leaders.
+    pub waited: u8,
     /// That of the other, while the disk reads for it.
     taken: Option<Pull>,
     /// Where the last page began that was read for the other, and where it ended. An answer may take only a part of one.
@@ -172,7 +174,7 @@ impl Replicated {
     pub(super) fn pulled(&mut self, now: Instant, node: EntityId, from: u64, mut answer: Answer) {
         let Some(other) = self.others.get_mut(&node) else { return };
         let Some((need, pull)) = other.pulls.sent.take_if(|(_, pull)| pull.from == from) else { return };
-        other.pulls.is_coming = false;
+        (other.pulls.is_coming, other.pulls.waited) = (false, 0);
         match &mut answer {
             Answer::Records { runs, .. } => {
                 *runs = placed(from, runs.drain(..)).0.between(from, pull.through)
