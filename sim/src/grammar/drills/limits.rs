@@ -85,6 +85,24 @@ pub(super) fn outrun(crew: &mut Crew) -> Outcome {
     crew.have_opened(&[SPARE], &calls)
 }
 
+/// The same wait, while the lead moves more often than once a minute.
+pub(super) fn led_in_turn(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    crew.trim(&[1, 2])?;
+    crew.latest(3)?;
+    crew.folder(3, RECORDS).stall();
+    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
+    let time = crew.case([20_000, 40_000]);
+    for leader in [2, 1].into_iter().cycle().take(80_000 / time as usize) {
+        crew.world.run_for(ms(time))?;
+        crew.elects(leader)?;
+    }
+    crew.have_opened(&[SPARE], &calls)
+}
+
 /// With 16 members a newcomer gets only the place of a learner that is away, or of the last one if it is to vote.
 pub(super) fn members(crew: &mut Crew) -> Outcome {
     const NEW: u32 = 17;

@@ -264,6 +264,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a subscriber begins while no member serves", events::from_now_on),
     ("jobs are left when a member goes on from a snapshot", takeovers::backlog),
     ("a leader cannot feed the new voters, and the other old ones are to go", leaders::relieved),
+    ("messages wait for a leader whose task does not run", orders::blocked),
+    ("a voter asks for another election just behind the votes of the others", orders::doubted),
+    ("the lead moves while a new archive waits for the old one", limits::led_in_turn),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::mpsc::Receiver;
 use std::task::Poll;
+use std::time::Duration;
 
 use net_sdk::log::{Status, WhenFull};
 use net_sdk::rt;
@@ -13,6 +14,9 @@ use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
+
+/// Bytes that a member with orders sends to its leader in two seconds, at most.
+const FEW: u64 = 40_000;
 
 #[derive(Clone, Debug)]
 pub(super) enum Order {
@@ -592,7 +596,16 @@ pub(super) fn unheard(crew: &mut Crew) -> Outcome {
     crew.equal("asked: a hand-over takes one term", later, term + 1)
 }
 
-/// More than the leader's task has room for. They are granted, or wait for a voter that is away.
+/// Bytes that one machine sends to another while this time passes.
+fn sent(crew: &mut Crew, (from, to): (u32, u32), time: Duration) -> Outcome<u64> {
+    let before = crew.world.stats_between(from, to).bytes;
+    crew.world.run_for(time)?;
+    let bytes = crew.world.stats_between(from, to).bytes - before;
+    crew.notes(format!("{from} has sent {bytes} bytes to {to}"));
+    Ok(bytes)
+}
+
+/// Thousands at once. They are granted, or wait for a voter that is away.
 pub(super) fn flood(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.elects(1)?;
@@ -607,7 +620,8 @@ pub(super) fn flood(crew: &mut Crew) -> Outcome {
             }));
         }
     })?;
-    crew.world.run_for(WATCH / 2)?;
+    let bytes = sent(crew, (2, 1), WATCH / 2)?;
+    crew.holds("asked: orders that wait do not fill the link to the leader", is_granted || bytes < FEW)?;
     Order::Prefer(None).is_done(crew, 2)?;
     let later = crew.status(2)?.term;
     crew.equal("asked: no number of orders costs the lead", later, term)
@@ -630,9 +644,60 @@ pub(super) fn dammed(crew: &mut Crew) -> Outcome {
     // All that has waited comes before its task runs again.
     crew.world.starve(1, Some("net log"));
     crew.cuts(node, false);
-    crew.world.run_for(WATCH / 2)?;
+    let bytes = sent(crew, (node, 1), WATCH / 2)?;
+    crew.holds("asked: repetitions do not pile up for a leader that is not heard", bytes < FEW)?;
     crew.world.starve(1, None);
     calls.iter().try_for_each(|call| crew.succeeds("asked: each of many orders ends", call))?;
     let later = crew.status(1)?.term;
     crew.equal("asked: orders that have waited cost no lead", later, term)
+}
+
+/// The leader's task does not run, while its node is heard. Thousands of small messages come for it, or more bytes than may wait.
+pub(super) fn blocked(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let (term, is_large) = (crew.status(1)?.term, crew.case([false, true]));
+    crew.world.starve(1, Some("net log"));
+    let mut calls = Vec::new();
+    for node in [2, 3, SPARE].repeat(16) {
+        let (log, record) = (crew.log(node), crew.record(Kind::Plain, 200 << 10));
+        calls.push(crew.begins(node, async move {
+            if is_large {
+                log.append_once(log.append_name(), &[record]).await.map(drop)
+            } else {
+                log.prefer(None).await
+            }
+        }));
+    }
+    crew.world.run_for(ms(20_000))?;
+    crew.world.starve(1, None);
+    calls
+        .iter()
+        .try_for_each(|call| crew.succeeds("asked: calls end that have waited for the leader", call))?;
+    let later = crew.status(1)?.term;
+    crew.equal("asked: messages that have waited cost no lead", later, term)
+}
+
+/// Three of five voters take about as long for their vote as another one waits for the election. So that asks for the next just behind them.
+pub(super) fn doubted(crew: &mut Crew) -> Outcome {
+    const FIVE: [u32; 5] = [1, 2, 3, 4, 5];
+    for (from, to) in FIVE.into_iter().flat_map(|from| FIVE.map(|to| (from, to))) {
+        crew.world.link(from, to).config.delay = ms(40);
+    }
+    crew.found(ALL)?;
+    crew.open(&FIVE[3..])?;
+    crew.names(&FIVE)?;
+    for slow in (crew.case([200, 205])..280).step_by(10) {
+        Order::Elect(3).is_done(crew, 3)?;
+        for node in 3..=5 {
+            crew.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(slow)));
+        }
+        (0..2).try_for_each(|_| crew.appends(3, Kind::Plain, 0).map(drop))?;
+        crew.world.run_for(WATCH)?;
+        Order::Elect(2).is_done(crew, 3)?;
+        crew.world.run_for(WATCH)?;
+        Order::Elect(2).shows(crew, 3, "asked: a successor keeps the lead")?;
+    }
+    Ok(())
 }

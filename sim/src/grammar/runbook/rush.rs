@@ -389,7 +389,7 @@ fn rivals(op: &mut Operator, [rival, first, second]: [u32; 3]) -> Outcome {
     Ok(())
 }
 
-/// More comes than may wait for it, and records behind that.
+/// Thousands of orders wait for it, and records behind those.
 fn starved(op: &mut Operator, [leader, node, other]: [u32; 3]) -> Outcome {
     op.notes(format!("  the log of {leader} does not run"));
     op.world.starve(leader, Some("net log"));
