@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use net_sim::artefact::{Record, timeline};
 use net_sim::plan::Kind;
-use net_sim::shrink::shrink;
+use net_sim::shrink::{class, shrink};
 use net_sim::{Failure, Plan, check, scenario};
 use search::{Found, Limits, PROGRESS, search};
 
@@ -196,6 +196,8 @@ fn smaller(args: &[String]) -> Result<ExitCode, String> {
     #[allow(clippy::disallowed_methods)]
     let start = std::time::Instant::now();
     let (mut runs, mut told) = (0, Duration::ZERO);
+    let out = format!("{}.min.plan", file.strip_suffix(".plan").unwrap_or(&file));
+    let (mut kind, mut fewest) = (None, plan.faults.len());
     let run = |smaller: &Plan| {
         runs += 1;
         if start.elapsed() >= told + PROGRESS {
@@ -203,12 +205,18 @@ fn smaller(args: &[String]) -> Result<ExitCode, String> {
             let (faults, nodes) = (smaller.faults.len(), smaller.nodes);
             eprintln!("{runs} runs in {} s; it tries {faults} faults among {nodes} nodes", told.as_secs());
         }
-        live(smaller).err()
+        let failure = live(smaller).err()?;
+        let its = class(&failure.what);
+        // For whoever stops it early. The last write tells if the file cannot be written.
+        if *kind.get_or_insert_with(|| its.clone()) == its && (1..fewest).contains(&smaller.faults.len()) {
+            fewest = smaller.faults.len();
+            _ = std::fs::write(&out, smaller.to_string());
+        }
+        Some(failure)
     };
     let Some(shrunk) = shrink(&plan, 5_000, run) else {
         return Err(format!("{file} does not fail"));
     };
-    let out = format!("{}.min.plan", file.strip_suffix(".plan").unwrap_or(&file));
     std::fs::write(&out, shrunk.plan.to_string()).map_err(|e| format!("{out}: {e}"))?;
     println!("{}", shrunk.plan);
     println!(
