@@ -63,9 +63,12 @@ impl Promises {
             return Ok(());
         }
         let fits = |(at, vote): (u64, u64)| at > term || at == term && vote != 0 && (vote == copy) == stands;
-        match self.copies(node, copy).into_iter().map(|(_, vote)| fits(vote)).max() {
-            Some(false) => {
-                return Err(format!("votes: one leaves in term {term}, and its disk does not have that"));
+        match self.copies(node, copy).into_iter().map(|(_, vote)| (fits(vote), vote)).max() {
+            Some((false, (at, vote))) => {
+                let vote = if vote == 0 { "no vote".into() } else { format!("a vote for copy {vote}") };
+                return Err(format!(
+                    "votes: one leaves in term {term}, and its disk does not have that; it has term {at}, and {vote}"
+                ));
             }
             found => sometimes!(VOTED, found.is_some()),
         }
