@@ -393,3 +393,34 @@ pub(super) fn updated(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], NEW)?;
     crew.agree(&[1], &[Kind::Bold])
 }
+
+/// Each voter in turn loses the same record, and has read it before the next one does. So two always have it.
+pub(super) fn in_turn(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    // So that the commit of the record has no vote, and no other record.
+    crew.world.run_for(WATCH / 4)?;
+    let position = crew.appends(1, Kind::Marked, 0)?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let is_alone = crew.case([false, true]);
+    for node in VOTERS {
+        crew.latest(node)?;
+        crew.closes(node)?;
+        crew.damages(node, &Kind::Marked.record(0))?;
+        crew.open(&[node])?;
+        let is_there = crew.finds(node, position)?;
+        crew.holds(&format!("mended: {node} gets a record that the others have, or have mended"), is_there)?;
+        crew.world.run_for(WATCH / 4)?;
+        if is_alone {
+            crew.cuts(node, true);
+            let log = crew.log(node);
+            let rule = "mended: a record is read again without the others";
+            let entry = crew.does(node, rule, async move { log.tail(Start::At(position)).next().await })?;
+            crew.holds(rule, matches!(entry, Entry::Record(it) if it.position == position))?;
+            crew.cuts(node, false);
+        }
+    }
+    VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
+    crew.open(&[1, 2, 3, SPARE])?;
+    crew.has_all(SPARE)
+}

@@ -267,6 +267,7 @@ const ALL: &[(&str, Drill)] = &[
     ("messages wait for a leader whose task does not run", orders::blocked),
     ("a voter asks for another election just behind the votes of the others", orders::doubted),
     ("the lead moves while a new archive waits for the old one", limits::led_in_turn),
+    ("one voter after the other loses the same record", damage::in_turn),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
