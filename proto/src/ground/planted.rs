@@ -249,6 +249,8 @@ bugs! {
     InboxOverflows: "a log that is a thousand messages behind ends all its links",
     VoteDoubted: "a voter would grant another election before the winner of its vote can be heard",
     PullAwaitedAnew: "a new archive waits under each leader anew for a member that does not answer",
+    PullsInTurn: "a new archive asks for the next records only when the last ones have come",
+    DamageWaits: "a copy asks for damaged records only when it has all before a base",
     WishesFlood: "a member says all its wishes at once, however many there are",
     WishesPileUp: "a member goes on saying its wishes to a leader that it does not hear",
     LeaverPassedOver: "a leader that cannot feed the new voters hands over to none of those that are to go",

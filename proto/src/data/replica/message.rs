@@ -6,7 +6,7 @@ use core::ops::Range;
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::lineage::{Lineage, Reign};
-use super::upkeep::{Answer, HOLDS, SIZE, Upkeep};
+use super::upkeep::{Answer, HOLDS, MORE, Upkeep};
 use super::wire::{Frame, Say, flag, is_frame, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
@@ -120,7 +120,7 @@ impl Wire for Message {
             return Frame::decode(r).map(Self::Frame);
         }
         Ok(match r.u8("kind")? {
-            kind @ HOLDS..=SIZE => Self::Upkeep(Upkeep::decode(kind, r)?),
+            kind @ HOLDS..=MORE => Self::Upkeep(Upkeep::decode(kind, r)?),
             HELLO => Self::Hello(match r.u8("stand")? {
                 0 => Stand::Blank,
                 1 => Stand::Proposes(r.u64("log")?),

@@ -14,7 +14,8 @@ const PULL: u8 = 14;
 const PULLED: u8 = 15;
 const FORGOT: u8 = 16;
 const COMING: u8 = 17;
-pub(super) const SIZE: u8 = 18;
+const SIZE: u8 = 18;
+pub(super) const MORE: u8 = 19;
 
 /// What a member of a replicated log does when its disk is full. In any case it says so, gives up the lead, and goes on when there is room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +109,12 @@ impl Answer {
         }
     }
 
+    /// How many records it has.
+    pub(super) fn count(&self) -> u64 {
+        let Self::Records { runs, .. } = self else { return 0 };
+        runs.iter().map(|run| u64::from(run.len())).sum()
+    }
+
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match r.u8("answer")? {
             0 => {
@@ -167,6 +174,8 @@ pub enum Upkeep {
     Coming,
     /// The sender's snapshots have so many bytes. Said when it changes; a new link begins with 0.
     Size(u64),
+    /// The last PULL once more, from behind the records that it has brought by then. Up to three may follow before an answer has come.
+    More,
 }
 
 impl Upkeep {
@@ -190,6 +199,7 @@ impl Upkeep {
             FORGOT => Self::Forgot(r.u64("copy")?),
             COMING => Self::Coming,
             SIZE => Self::Size(number(r, "bytes")?),
+            MORE => Self::More,
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -220,6 +230,7 @@ impl Upkeep {
                 answer.encode(w)
             }
             Self::Coming => w.u8(COMING),
+            Self::More => w.u8(MORE),
             Self::Size(bytes) => {
                 w.u8(SIZE)?;
                 w.u64(*bytes)
@@ -232,7 +243,7 @@ impl Upkeep {
     }
 
     /// One of each kind, with its name.
-    pub(super) fn samples(run: Run) -> [(&'static str, Self); 9] {
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 10] {
         let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
@@ -247,6 +258,7 @@ impl Upkeep {
             ("FORGOT", Self::Forgot(0x22)),
             ("COMING", Self::Coming),
             ("SIZE", Self::Size(1 << 16)),
+            ("MORE", Self::More),
         ]
     }
 }

@@ -4,11 +4,11 @@ use net_proto::bus::mesh::Why;
 use net_sdk::log::Status;
 use net_sdk::{ChannelError, FoldError};
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, OLD};
 use super::{LENT, events};
 use crate::grammar::work::ms;
-use crate::sometimes;
+use crate::{LinkConfig, sometimes};
 
 /// What the files with records take.
 fn size(crew: &Crew, node: u32) -> u64 {
@@ -55,12 +55,7 @@ pub(super) fn lent(crew: &mut Crew) -> Outcome {
 
 /// A new archive waits for the old one, whose disk hangs. The leader passes that limit meanwhile, or when the first records are on their way.
 pub(super) fn outrun(crew: &mut Crew) -> Outcome {
-    crew.found(KEEP)?;
-    crew.elects(1)?;
-    crew.closes(3)?;
-    crew.open_as(&[3], &|log| log.keep(ALL))?;
-    crew.trim(&[1, 2])?;
-    crew.latest(3)?;
+    with_archive(crew)?;
     crew.folder(3, RECORDS).stall();
     let begin = crew.world.now();
     let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
@@ -87,12 +82,7 @@ pub(super) fn outrun(crew: &mut Crew) -> Outcome {
 
 /// The same wait, while the lead moves more often than once a minute.
 pub(super) fn led_in_turn(crew: &mut Crew) -> Outcome {
-    crew.found(KEEP)?;
-    crew.elects(1)?;
-    crew.closes(3)?;
-    crew.open_as(&[3], &|log| log.keep(ALL))?;
-    crew.trim(&[1, 2])?;
-    crew.latest(3)?;
+    with_archive(crew)?;
     crew.folder(3, RECORDS).stall();
     let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
     let time = crew.case([20_000, 40_000]);
@@ -101,6 +91,55 @@ pub(super) fn led_in_turn(crew: &mut Crew) -> Outcome {
         crew.elects(leader)?;
     }
     crew.have_opened(&[SPARE], &calls)
+}
+
+/// Voters 1 and 2 have trimmed, and 1 leads; 3 keeps everything.
+fn with_archive(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    crew.trim(&[1, 2])?;
+    crew.latest(3).map(drop)
+}
+
+/// A new archive is 400 ms from the others, there and back. Each answer has one record, and a `send_buffer` nearly two. That takes some 28 s,
+/// and 44 s with one answer at a time.
+pub(super) fn far(crew: &mut Crew) -> Outcome {
+    with_archive(crew)?;
+    (DESK..SPARE).for_each(|node| crew.world.set_links(node, SPARE, &LinkConfig::delay(ms(200))));
+    let first = crew.appends(3, Kind::Plain, 0)?;
+    // At the archive, so that it misses none.
+    (0..60).try_for_each(|_| crew.appends(3, Kind::Plain, 540 << 10).map(drop))?;
+    crew.trim(&[1, 2])?;
+    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
+    crew.patience = ms(36_000);
+    crew.have_opened(&[SPARE], &calls)?;
+    let is_there = crew.finds(SPARE, first)?;
+    crew.holds("kept: a new archive has the old records", is_there)
+}
+
+/// Its reader meets a damaged record while an archive fetches what it has missed, from the only member that has both.
+pub(super) fn damaged_meanwhile(crew: &mut Crew) -> Outcome {
+    with_archive(crew)?;
+    let link = LinkConfig { rate: Some(8_000_000), queue: 128 << 10, ..LinkConfig::delay(ms(1)) };
+    (DESK..SPARE).for_each(|node| crew.world.set_links(node, SPARE, &link));
+    crew.open_as(&[SPARE], &|log| log.keep(ALL))?;
+    let position = crew.appends(1, Kind::Marked, 0)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.trim(&[1, 2])?;
+    crew.latest(SPARE)?;
+    crew.closes(SPARE)?;
+    crew.damages(SPARE, &Kind::Marked.record(0))?;
+    crew.open_as(&[SPARE], &|log| log.keep(ALL))?;
+    crew.cuts(SPARE, true);
+    crew.world.run_for(WATCH)?;
+    (0..60).try_for_each(|_| crew.appends(3, Kind::Plain, 500 << 10).map(drop))?;
+    crew.cuts(SPARE, false);
+    crew.world.run_for(2 * WATCH)?;
+    crew.patience = 3 * WATCH;
+    let is_there = crew.finds(SPARE, position)?;
+    crew.holds("mended: a reader does not wait until its copy has caught up", is_there)
 }
 
 /// With 16 members a newcomer gets only the place of a learner that is away, or of the last one if it is to vote.

@@ -268,6 +268,8 @@ const ALL: &[(&str, Drill)] = &[
     ("a voter asks for another election just behind the votes of the others", orders::doubted),
     ("the lead moves while a new archive waits for the old one", limits::led_in_turn),
     ("one voter after the other loses the same record", damage::in_turn),
+    ("a new archive is far from the old one", limits::far),
+    ("a reader meets a damaged record while its copy catches up", limits::damaged_meanwhile),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

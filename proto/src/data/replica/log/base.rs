@@ -29,8 +29,8 @@ pub(super) struct Base {
     /// Who may have the records, the leader first.
     sources: Vec<EntityId>,
     search: Search,
-    /// Some have come, so it asks for the next ones while it writes.
-    has_records: bool,
+    /// Who has given the last ones. Once some have come, it asks for the next ones while it writes.
+    giver: Option<EntityId>,
     /// For so many seconds none have come.
     idle: u8,
     /// It does without those that it still lacks.
@@ -120,7 +120,7 @@ impl Replicated {
         let is_alike =
             |base: &Base| base.link == link && discriminant(&base.frame.say) == discriminant(&frame.say);
         if let Some(earlier) = self.base.take().filter(is_alike) {
-            self.base = Some(Base { frame, at, voters, has_records: false, ..earlier });
+            self.base = Some(Base { frame, at, voters, giver: None, ..earlier });
             return None;
         }
         if replace(&mut self.forgone.link, link) != link || planted!(SilenceForgotten) {
@@ -129,7 +129,7 @@ impl Replicated {
         // For those of a hole the leader has asked them all.
         let sources =
             if let Say::Base { .. } = frame.say { self.sources(leader, &members) } else { Vec::new() };
-        let ((search, has_records, idle, missing), has_searched) = (Default::default(), sources.is_empty());
+        let ((search, giver, idle, missing), has_searched) = (Default::default(), sources.is_empty());
         self.base = Some(Base {
             leader,
             link,
@@ -138,7 +138,7 @@ impl Replicated {
             voters,
             sources,
             search,
-            has_records,
+            giver,
             idle,
             has_searched,
             missing,
@@ -259,14 +259,18 @@ impl Replicated {
         }
         // No faster than the disk takes them, and not before that is rid of what was given up.
         let is_writing = !replica.writes.is_empty();
-        if is_writing && !(base.has_records && self.disk.has_room(0)) {
+        if is_writing && !(base.giver.is_some() && self.disk.has_room(0)) {
             return;
         }
         let heard = base.sources.iter().filter(|node| replica.hears(node));
         let heard = heard.filter_map(|node| self.others.get_key_value(node));
         let from = replica.committed + 1;
         if let Some(node) = base.search.turn(now, from, heard) {
-            return self.pull(node, Need::Base, from, base.at.position);
+            self.pull(node, Need::Base, from, base.at.position);
+            if base.giver == Some(node) {
+                self.pull_ahead(node, from);
+            }
+            return;
         }
         if is_writing {
             return;
@@ -310,7 +314,8 @@ impl Replicated {
                 if replica.committed < from {
                     return base.search.pass(node, Lack::ForNow);
                 }
-                base.has_records = true;
+                base.giver = Some(node);
+                self.forgone.nodes.remove(&node);
                 (base.idle, self.archive) = (0, self.trimming.keep.is_none().then_some((node, RESTART)));
             }
             Answer::NotNow => base.search.pass(node, Lack::ForNow),

@@ -111,6 +111,7 @@ impl Replicated {
             }
             Upkeep::Size(bytes) => other.bytes = bytes,
             Upkeep::Pull { from, through } => self.take_pull(node, from, through),
+            Upkeep::More => self.take_more(node),
             Upkeep::Coming => self.coming(node),
             Upkeep::Pulled { from, answer } => self.pulled(now, node, from, answer),
             Upkeep::Forgot(copy) => {
@@ -268,6 +269,7 @@ impl Replicated {
             }
         }
         let lost = self.mending.lost;
+        self.others.values_mut().for_each(|other| other.pulls.has_damage_waiting = false);
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
             self.ask_for(now, first, &mut damage);
             if !damage.pages.is_empty() {

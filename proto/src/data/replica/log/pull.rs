@@ -1,8 +1,9 @@
 //! How a copy gets committed records from other members, and gives them theirs. Whatever they are [for](Need), a [`Search`] asks one
-//! member after the other. A link has one PULL under way in each direction, so each answer belongs to the last question.
+//! member after the other. A link has one PULL under way in each direction, and perhaps some MORE behind it. Answers come in that order.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::mem;
 
 use super::{OWN, Other, Phase, REST, Replicated};
 use crate::identity::EntityId;
@@ -18,6 +19,8 @@ use crate::time::Instant;
 pub(super) const PULLS: u64 = OWN | 1 << 62;
 /// After so many seconds without an answer the next member is asked: the disk of that one may hang.
 pub(super) const PATIENCE: u8 = 5;
+/// So many MORE wait behind a question at most: then as much is under way as from a leader.
+const AHEAD: u8 = 3;
 
 /// Why a copy wants records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,13 @@ struct Pull {
     through: u64,
 }
 
+impl Pull {
+    /// What a MORE asks for behind this answer.
+    fn after(self, answer: &Answer) -> Self {
+        Self { from: self.from + answer.count(), ..self }
+    }
+}
+
 /// The PULLs over one link.
 #[derive(Debug, Default)]
 pub(super) struct Pulls {
@@ -45,16 +55,23 @@ pub(super) struct Pulls {
     is_coming: bool,
     /// For so many seconds a base has waited for that, under whichever leaders.
     pub waited: u8,
+    /// So many MORE have followed it.
+    ahead: u8,
+    /// Damaged records are to be asked for next: a reader waits for those.
+    pub has_damage_waiting: bool,
     /// That of the other, while the disk reads for it.
     taken: Option<Pull>,
+    /// What is left of its last one, and how many MORE wait for that.
+    rest: Option<Pull>,
+    more: u8,
     /// Where the last page began that was read for the other, and where it ended. An answer may take only a part of one.
     pages: [Option<Cursor>; 2],
 }
 
 impl Pulls {
-    /// Whether the other has yet to answer.
-    pub const fn is_owed(&self) -> bool {
-        self.sent.is_some()
+    /// Whether the other has yet to answer. A MORE behind the last record does not count.
+    pub fn is_owed(&self) -> bool {
+        self.sent.is_some_and(|(_, pull)| pull.from <= pull.through)
     }
 }
 
@@ -157,9 +174,22 @@ impl Replicated {
 
     /// Asks a member for records, unless it owes an answer: many at once could be more than may wait for a lane, and none would arrive.
     pub(super) fn pull(&mut self, node: EntityId, need: Need, from: u64, through: u64) {
-        if let Some(other) = self.others.get_mut(&node).filter(|other| other.pulls.sent.is_none()) {
-            other.pulls.sent = Some((need, Pull { from, through }));
+        let Some(Other { pulls, .. }) = self.others.get_mut(&node) else { return };
+        if let Some((other, _)) = pulls.sent {
+            pulls.has_damage_waiting |= need == Need::Damage && other != need && !planted!(DamageWaits);
+        } else if need == Need::Damage || !pulls.has_damage_waiting {
+            pulls.sent = Some((need, Pull { from, through }));
             self.send(node, &Message::Upkeep(Upkeep::Pull { from, through }));
+        }
+    }
+
+    /// Asks for those behind the records that this member is to send from this position on. Else each answer would take a round trip.
+    pub(super) fn pull_ahead(&mut self, node: EntityId, from: u64) {
+        let Some(Other { pulls, .. }) = self.others.get_mut(&node) else { return };
+        let goes_on = |(need, it): (Need, Pull)| need == Need::Base && it.from == from && from <= it.through;
+        if pulls.sent.is_some_and(goes_on) && !pulls.has_damage_waiting && !planted!(PullsInTurn) {
+            let had = mem::replace(&mut pulls.ahead, AHEAD);
+            (had..AHEAD).for_each(|_| self.send(node, &Message::Upkeep(Upkeep::More)));
         }
     }
 
@@ -175,6 +205,13 @@ impl Replicated {
         let Some(other) = self.others.get_mut(&node) else { return };
         let Some((need, pull)) = other.pulls.sent.take_if(|(_, pull)| pull.from == from) else { return };
         (other.pulls.is_coming, other.pulls.waited) = (false, 0);
+        if let Some(ahead) = other.pulls.ahead.checked_sub(1) {
+            (other.pulls.ahead, other.pulls.sent) = (ahead, Some((need, pull.after(&answer))));
+        }
+        // All had come before this MORE had its turn.
+        if from > pull.through {
+            return;
+        }
         match &mut answer {
             Answer::Records { runs, .. } => {
                 *runs = placed(from, runs.drain(..)).0.between(from, pull.through)
@@ -193,9 +230,10 @@ impl Replicated {
 
     /// A member asks for records.
     pub(super) fn take_pull(&mut self, node: EntityId, from: u64, through: u64) {
-        if self.others.get(&node).is_none_or(|other| other.pulls.taken.is_some()) {
+        let Some(other) = self.others.get_mut(&node).filter(|other| other.pulls.taken.is_none()) else {
             return;
-        }
+        };
+        other.pulls.rest = Some(Pull { from, through });
         // With them it must not follow a leader from before they were committed, so it has to know this term. A leader has said that.
         if let Phase::Keeping(replica, _) = &self.phase
             && !replica.is_leader()
@@ -218,6 +256,16 @@ impl Replicated {
         cursor.at = from;
         (pulls.taken, pulls.pages) = (Some(Pull { from, through }), [Some(cursor), None]);
         self.disk.files.read_before(PULLS | *link, cursor, through + 1);
+    }
+
+    /// A member asks for the rest of its last PULL.
+    pub(super) fn take_more(&mut self, node: EntityId) {
+        let Some(Other { pulls, .. }) = self.others.get_mut(&node) else { return };
+        if pulls.taken.is_some() {
+            pulls.more = AHEAD.min(pulls.more + 1);
+        } else if let Some(Pull { from, through }) = pulls.rest {
+            self.take_pull(node, from, through);
+        }
     }
 
     /// The disk has read for the PULL that came over this link.
@@ -255,7 +303,11 @@ impl Replicated {
         if matches!(answer, Answer::Records { .. }) {
             self.send(node, &Message::Upkeep(Upkeep::Coming));
         }
+        let Some(Other { pulls, .. }) = self.others.get_mut(&node) else { return };
+        pulls.rest = pulls.rest.map(|rest| rest.after(&answer));
+        let more = mem::take(&mut pulls.more);
         self.send(node, &Message::Upkeep(Upkeep::Pulled { from, answer }));
+        (0..more).for_each(|_| self.take_more(node));
     }
 }
 
@@ -335,17 +387,67 @@ mod tests {
         assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2 }]);
     }
 
+    fn own(position: u64) -> Run {
+        crate::replica::wire::own_run(7, crate::replica::Place { term: 1, position }, None)
+    }
+
+    #[test]
+    fn each_more_has_one_answer_which_begins_behind_the_one_before_it() {
+        let mut copy = copy();
+        copy.disk.summary.applied = 9;
+        copy.take_more(A);
+        copy.take_pull(A, 3, 4);
+        (0..9).for_each(|_| copy.take_more(A));
+        for first in [3, 4] {
+            let parts = Ok([Part::Records { first, run: own(first) }].into());
+            copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts, next: Cursor::new(first + 1) });
+        }
+        let answers = said(&mut copy).into_iter().filter_map(|it| match it {
+            Upkeep::Pulled { from, answer } => Some((from, answer.count())),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(answers), [(3, 1), (4, 1), (5, 0), (5, 0)]);
+    }
+
+    #[test]
+    fn a_member_that_has_given_all_records_owes_nothing_though_more_were_asked_for() {
+        let mut copy = copy();
+        copy.pull(A, Need::Base, 3, 4);
+        copy.pull_ahead(A, 3);
+        for (from, is_owed) in [(3, true), (4, false)] {
+            copy.pulled(Instant::ZERO, A, from, Answer::Records { term: 1, runs: [own(from)].into() });
+            assert_eq!(copy.others[&A].pulls.is_owed(), is_owed);
+        }
+    }
+
+    #[test]
+    fn damaged_records_are_asked_for_as_soon_as_all_answers_for_a_base_have_come() {
+        let mut copy = copy();
+        let ask_for_base = |copy: &mut Replicated, from| {
+            copy.pull(A, Need::Base, from, 99);
+            copy.pull_ahead(A, from);
+        };
+        ask_for_base(&mut copy, 3);
+        assert_eq!(said(&mut copy)[1..], [Upkeep::More, Upkeep::More, Upkeep::More]);
+        for from in 3..7 {
+            copy.pull(A, Need::Damage, 1, 2);
+            copy.pulled(Instant::ZERO, A, from, Answer::Records { term: 1, runs: [own(from)].into() });
+            ask_for_base(&mut copy, from + 1);
+        }
+        assert_eq!(said(&mut copy), []);
+        copy.pull(A, Need::Damage, 1, 2);
+        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2 }]);
+    }
+
     #[test]
     fn an_answer_has_no_more_records_than_were_asked_for_though_a_patch_has() {
         let mut copy = copy();
         copy.disk.summary.applied = 9;
         copy.take_pull(A, 3, 4);
         copy.take_pull(A, 5, 6);
-        let run =
-            |position| crate::replica::wire::own_run(7, crate::replica::Place { term: 1, position }, None);
-        let parts = (3..9).map(|first| Part::Records { first, run: run(first) }).collect();
+        let parts = (3..9).map(|first| Part::Records { first, run: own(first) }).collect();
         copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts: Ok(parts), next: Cursor::new(9) });
-        let answer = Answer::Records { term: 0, runs: [run(3), run(4)].into() };
+        let answer = Answer::Records { term: 0, runs: [own(3), own(4)].into() };
         assert_eq!(said(&mut copy), [Upkeep::Coming, Upkeep::Pulled { from: 3, answer }]);
     }
 }
