@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 const RELAY: u8 = 0x20;
 /// From here on the types of frames that have a length and nothing else.
 const EXTENSION: u8 = 0x40;
-/// Longer datagrams are searched for frames of Raft only in what their streams carry: they may end in the middle of one.
+/// What a longer datagram relays is not searched for frames of Raft: it may end in the middle of one.
 const SHORT: usize = 256;
 /// Bytes of the type, log, copy and term of such a frame (`docs/protocol/replica.md`).
 const RAFT_HEAD: usize = 25;
@@ -26,8 +26,14 @@ const RAFT_HEAD: usize = 25;
 /// What may be a batch, a vote, a call for votes or an ACK of a replicated log in a datagram: the type, two random numbers and a small one.
 /// Other bytes that look so name no copy.
 pub(crate) fn raft_heads(data: &[u8]) -> impl Iterator<Item = Head<'_>> {
-    let parts = match frames(data).filter(|_| data.len() > SHORT) {
-        Some(frames) => Vec::from_iter(carried(frames).into_iter().map(|range| &frames[range])),
+    let parts = match frames(data) {
+        Some(frames) => {
+            let mut ranges = carried(frames);
+            // What is relayed stands behind those.
+            let rest = ranges.last().map_or(0, |last| last.end)..frames.len();
+            ranges.extend((data.len() <= SHORT).then_some(rest));
+            Vec::from_iter(ranges.into_iter().map(|range| &frames[range]))
+        }
         None => Vec::from_iter((data.len() <= SHORT).then_some(data)),
     };
     parts.into_iter().flat_map(heads_in)
@@ -215,6 +221,13 @@ mod tests {
             let found = heads_in(&part).into_iter().map(|it| (part.len() - it.bytes.len(), it.term));
             assert_eq!(Vec::from_iter(found), [(before, 3), (before + RAFT_HEAD, 3)]);
         }
+    }
+
+    #[test]
+    fn a_head_ends_with_its_frame_also_in_a_short_datagram() {
+        let head = [&[5][..], &[9; 16], &3_u64.to_le_bytes()].concat();
+        let datagram = [&[DATA; HEADER][..], &frame(&head), &frame(&[7; 40]), &[0; TAG]].concat();
+        assert_eq!(Vec::from_iter(raft_heads(&datagram).map(|it| it.bytes)), [head]);
     }
 
     #[test]
