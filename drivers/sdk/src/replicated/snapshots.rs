@@ -395,6 +395,15 @@ impl Keeper {
         }
     }
 
+    /// The disk has refused this snapshot. Its file may have got its name all the same.
+    async fn discard(&mut self, saved: Saved) {
+        let file = self.store.file(&saved);
+        let is_held = self.held(&saved.name).is_some_and(|held| self.store.file(held) == file);
+        if !is_held && !self.store.is_removed(file).await {
+            self.replaced.insert(saved);
+        }
+    }
+
     /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged or gone, and is fetched from other members");
@@ -432,8 +441,7 @@ impl Keeper {
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be kept now");
                         self.refused(true);
-                        // It may have its name all the same.
-                        self.store.remove(self.store.file(&saved)).await;
+                        self.discard(saved).await;
                         rt::sleep(AGAIN).await;
                     }
                 }
@@ -605,6 +613,7 @@ impl Keeper {
             }
             Err(why) => {
                 tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others");
+                self.discard(saved).await;
                 _ = again.try_send(());
             }
         }
