@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use net_sdk::log::Stall;
+use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -70,6 +72,33 @@ fn a_dead_archive_is_not_waited_for_while_another_one_has_all() {
     all.crash(2);
     all.run_for(secs(15));
     assert!(all.is_open(3));
+}
+
+#[test]
+fn the_log_stands_while_a_voter_that_it_needs_gets_old_records_from_a_full_one_until_that_is_stopped() {
+    for is_stopped in [false, true] {
+        let mut all = founded(2, MS);
+        let link = LinkConfig { rate: Some(2_000_000), ..LinkConfig::delay(20 * MS) };
+        [0, 1].into_iter().for_each(|host| all.world.set_links(host, 2, &link));
+        all.crash(3);
+        let own = all.log(2);
+        all.world.partition(&[2], &[0, 1], true);
+        let written = write(&mut all, 0, 1_000);
+        all.run_for(secs(60));
+        all.world.partition(&[2], &[0, 1], false);
+        all.world.eventually(secs(120), "it fetches", |_| own.last() > 50).unwrap();
+        all.world.disk(1, LOG).worsen(0, &DiskFault::Full);
+        let log = all.log(0);
+        let done = all.begin(0, async move { log.append(vec![7; 1 << 20]).unwrap().await.unwrap() });
+        all.run_for(secs(15));
+        assert_eq!((*done.lock().unwrap(), all.status(2).stall()), (None, Some(Stall::Joining)));
+        if is_stopped {
+            all.crash(1);
+        }
+        let limit = secs(if is_stopped { 20 } else { 60 });
+        all.world.eventually(limit, "a commit", |_| done.lock().unwrap().is_some()).unwrap();
+        assert_eq!(read(&mut all, 2, &written) == written, !is_stopped);
+    }
 }
 
 /// Machine 0 appends so many records of a MiB, five a second. Their positions.

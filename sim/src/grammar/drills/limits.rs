@@ -4,10 +4,11 @@ use net_proto::bus::mesh::Why;
 use net_sdk::log::Status;
 use net_sdk::{ChannelError, FoldError};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, OLD};
 use super::{LENT, events};
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 use crate::{LinkConfig, sometimes};
 
 /// What the files with records take.
@@ -119,10 +120,12 @@ pub(super) fn far(crew: &mut Crew) -> Outcome {
     crew.holds("kept: a new archive has the old records", is_there)
 }
 
-/// Its reader meets a damaged record while an archive fetches what it has missed, from the only member that has both.
+/// Its reader meets a damaged record while an archive fetches what it has missed, from the only member that has both. The link is
+/// slow; or the disk of that member is, so that the answers which are due take longer than a turn.
 pub(super) fn damaged_meanwhile(crew: &mut Crew) -> Outcome {
+    let (size, rate, read) = crew.case([(500 << 10, Some(8_000_000), ms(0)), (1 << 20, None, ms(2_500))]);
     with_archive(crew)?;
-    let link = LinkConfig { rate: Some(8_000_000), queue: 128 << 10, ..LinkConfig::delay(ms(1)) };
+    let link = LinkConfig { rate, queue: 128 << 10, ..LinkConfig::delay(ms(1)) };
     (DESK..SPARE).for_each(|node| crew.world.set_links(node, SPARE, &link));
     crew.open_as(&[SPARE], &|log| log.keep(ALL))?;
     let position = crew.appends(1, Kind::Marked, 0)?;
@@ -134,12 +137,53 @@ pub(super) fn damaged_meanwhile(crew: &mut Crew) -> Outcome {
     crew.open_as(&[SPARE], &|log| log.keep(ALL))?;
     crew.cuts(SPARE, true);
     crew.world.run_for(WATCH)?;
-    (0..60).try_for_each(|_| crew.appends(3, Kind::Plain, 500 << 10).map(drop))?;
+    (0..(30 << 20) / size).try_for_each(|_| crew.appends(3, Kind::Plain, size).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(3, RECORDS).worsen(0, &DiskFault::Slow(read));
+    let had = crew.status(SPARE)?.committed;
     crew.cuts(SPARE, false);
-    crew.world.run_for(2 * WATCH)?;
-    crew.patience = 3 * WATCH;
+    // The first four were on their way from the leader.
+    crew.shows(SPARE, "caught up: the first records come", PATIENCE, &|it| it.committed > had + 7)?;
+    crew.patience = 3 * WATCH + 6 * read;
     let is_there = crew.finds(SPARE, position)?;
     crew.holds("mended: a reader does not wait until its copy has caught up", is_there)
+}
+
+/// Two voters have the old records. A new archive is beside one, and would take 20 s for those from the other.
+pub(super) fn nearest(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    for node in [2, 3] {
+        crew.closes(node)?;
+        crew.open_as(&[node], &|log| log.keep(ALL))?;
+    }
+    crew.elects(1)?;
+    let (far, link) = (crew.case([2, 3]), LinkConfig::delay(ms(40)));
+    crew.world.set_links(far, SPARE, &LinkConfig { rate: Some(4_000_000), queue: 128 << 10, ..link });
+    let first = crew.appends(1, Kind::Plain, 0)?;
+    for node in [2, 3].repeat(10) {
+        crew.appends(node, Kind::Plain, 500 << 10)?;
+    }
+    crew.trim(&[1])?;
+    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
+    crew.patience = ms(12_000);
+    crew.have_opened(&[SPARE], &calls)?;
+    let is_there = crew.finds(SPARE, first)?;
+    crew.holds("kept: a new archive has the old records", is_there)
+}
+
+/// Each record is a batch of its own, so one page of the old archive has twelve answers for the new one.
+pub(super) fn small(crew: &mut Crew) -> Outcome {
+    with_archive(crew)?;
+    (0..12 * 512).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    crew.trim(&[1, 2])?;
+    crew.world.run_for(WATCH)?;
+    let before = crew.world.disk_operations(3);
+    crew.open_as(&[SPARE], &|log| log.keep(ALL))?;
+    let used = crew.world.disk_operations(3) - before;
+    crew.holds(
+        &format!("work: a page is read once for a member, but that took {used} operations of the disk"),
+        used < 12,
+    )
 }
 
 /// With 16 members a newcomer gets only the place of a learner that is away, or of the last one if it is to vote.

@@ -270,6 +270,8 @@ const ALL: &[(&str, Drill)] = &[
     ("one voter after the other loses the same record", damage::in_turn),
     ("a new archive is far from the old one", limits::far),
     ("a reader meets a damaged record while its copy catches up", limits::damaged_meanwhile),
+    ("one of two old archives is far from a new one", limits::nearest),
+    ("a new archive fetches many small batches", limits::small),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

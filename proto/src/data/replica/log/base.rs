@@ -26,7 +26,7 @@ pub(super) struct Base {
     pub at: Place,
     /// By the list that came with it: that of this copy may be years old.
     voters: Vec<Member>,
-    /// Who may have the records, the leader first.
+    /// Who may have the records: the leader, and then the nearest.
     sources: Vec<EntityId>,
     search: Search,
     /// Who has given the last ones. Once some have come, it asks for the next ones while it writes.
@@ -261,6 +261,10 @@ impl Replicated {
         let is_writing = !replica.writes.is_empty();
         if is_writing && !(base.giver.is_some() && self.disk.has_room(0)) {
             return;
+        }
+        if !planted!(FarthestAsked) {
+            let remoteness = |node: &EntityId| self.others.get(node).map(|it| it.standing.remoteness());
+            base.sources.sort_by_key(|node| (*node != base.leader, remoteness(node)));
         }
         let heard = base.sources.iter().filter(|node| replica.hears(node));
         let heard = heard.filter_map(|node| self.others.get_key_value(node));

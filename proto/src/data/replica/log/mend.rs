@@ -54,6 +54,11 @@ impl Mending {
         self.damaged.values_mut().for_each(|damage| damage.search.ask_again(node));
     }
 
+    /// See [`Search::move_up`].
+    pub fn move_up(&mut self, node: &EntityId) {
+        self.damaged.values_mut().for_each(|damage| damage.search.move_up(node));
+    }
+
     /// The position of the damaged record for which such a reader waits while a patch is read.
     pub fn patched_for(&self, is: impl Fn(u64) -> bool) -> Option<u64> {
         let waits = |damage: &Damage| damage.is_reading && damage.pages.iter().any(|page| is(page.reader));

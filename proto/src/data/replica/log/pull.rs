@@ -2,7 +2,6 @@
 //! member after the other. A link has one PULL under way in each direction, and perhaps some MORE behind it. Answers come in that order.
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 use core::mem;
 
 use super::{OWN, Other, Phase, REST, Replicated};
@@ -10,6 +9,7 @@ use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::Say;
 use crate::replica::disk::Runs;
+use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::{Answer, Upkeep};
 use crate::storage::StoreError;
@@ -34,7 +34,7 @@ pub(super) enum Need {
 }
 
 /// A PULL that has no answer yet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pull {
     from: u64,
     through: u64,
@@ -66,12 +66,25 @@ pub(super) struct Pulls {
     more: u8,
     /// Where the last page began that was read for the other, and where it ended. An answer may take only a part of one.
     pages: [Option<Cursor>; 2],
+    /// The records of that page which no answer has taken yet. Of small runs it has many answers.
+    unsent: Runs,
 }
 
 impl Pulls {
     /// Whether the other has yet to answer. A MORE behind the last record does not count.
     pub fn is_owed(&self) -> bool {
         self.sent.is_some_and(|(_, pull)| pull.from <= pull.through)
+    }
+
+    /// Takes an answer from the records that were read, if they have the first one.
+    fn take_unsent(&mut self, outline: &Outline, from: u64, through: u64) -> Option<Answer> {
+        let term = outline.at(from).map_or(0, |place| place.term);
+        // A patch gives all that it has.
+        let through = if term > 0 { through.min(outline.end_at(from)) } else { through };
+        let answer = Answer::Records { term, runs: self.unsent.between(from, through) };
+        let (end, Runs(unsent)) = (from + answer.count(), &mut self.unsent);
+        *unsent = unsent.split_off(unsent.partition_point(|(first, _)| *first < end));
+        (from < end).then_some(answer)
     }
 }
 
@@ -147,6 +160,11 @@ impl Search {
         self.passed.insert(node, lack);
     }
 
+    /// This member has answered a question that was ahead of this one, so its turn begins anew.
+    pub fn move_up(&mut self, node: &EntityId) {
+        self.turn.iter_mut().filter(|(turn, _)| turn == node).for_each(|(_, waited)| *waited = 0);
+    }
+
     /// What this member has said does not count any more.
     pub fn ask_again(&mut self, node: &EntityId) {
         self.passed.remove(node);
@@ -208,6 +226,9 @@ impl Replicated {
         if let Some(ahead) = other.pulls.ahead.checked_sub(1) {
             (other.pulls.ahead, other.pulls.sent) = (ahead, Some((need, pull.after(&answer))));
         }
+        if need != Need::Damage && !planted!(TurnEndsInLine) {
+            self.mending.move_up(&node);
+        }
         // All had come before this MORE had its turn.
         if from > pull.through {
             return;
@@ -233,7 +254,11 @@ impl Replicated {
         let Some(other) = self.others.get_mut(&node).filter(|other| other.pulls.taken.is_none()) else {
             return;
         };
-        other.pulls.rest = Some(Pull { from, through });
+        let pull = Pull { from, through };
+        // What was read for another question may end amid a run that this one wants whole.
+        if other.pulls.rest.replace(pull) != Some(pull) || planted!(PageReadAgain) {
+            other.pulls.unsent = Runs::default();
+        }
         // With them it must not follow a leader from before they were committed, so it has to know this term. A leader has said that.
         if let Phase::Keeping(replica, _) = &self.phase
             && !replica.is_leader()
@@ -250,6 +275,11 @@ impl Replicated {
             return self.answer(node, from, Answer::Trimmed(gone.min(applied)));
         }
         let Some(Other { link, pulls, .. }) = self.others.get_mut(&node) else { return };
+        if let Phase::Keeping(replica, _) = &self.phase
+            && let Some(answer) = pulls.take_unsent(&replica.kept.outline, from, through)
+        {
+            return self.answer(node, from, answer);
+        }
         // Else each one would read its file from the start.
         let known = pulls.pages.into_iter().flatten().rfind(|cursor| cursor.at <= from);
         let mut cursor = known.unwrap_or(Cursor::new(from));
@@ -282,12 +312,8 @@ impl Replicated {
                     Part::Records { first, run } => Some((*first, run.clone())),
                     Part::Lost { .. } => None,
                 });
-                let outline = &replica.kept.outline;
-                let term = outline.at(from).map_or(0, |place| place.term);
-                // A patch gives all that it has.
-                let through = if term > 0 { through.min(outline.end_at(from)) } else { through };
-                let runs: Vec<Run> = Runs(whole.collect()).between(from, through);
-                Answer::Records { term, runs }
+                other.pulls.unsent = Runs(whole.collect());
+                other.pulls.take_unsent(&replica.kept.outline, from, through).unwrap_or(Answer::NotNow)
             }
             Ok([Part::Lost { positions, why: Gone::Expired }, ..]) => Answer::Trimmed(before(positions.end)),
             Ok([Part::Lost { positions, .. }, ..]) => lost(positions.end),
@@ -314,6 +340,7 @@ impl Replicated {
 #[cfg(test)]
 mod tests {
     use alloc::boxed::Box;
+    use alloc::vec::Vec;
 
     use super::super::Told;
     use super::*;
@@ -391,6 +418,15 @@ mod tests {
         crate::replica::wire::own_run(7, crate::replica::Place { term: 1, position }, None)
     }
 
+    /// Where each begins, and how many records it has.
+    fn answers(copy: &mut Replicated) -> Vec<(u64, u64)> {
+        let answers = said(copy).into_iter().filter_map(|it| match it {
+            Upkeep::Pulled { from, answer } => Some((from, answer.count())),
+            _ => None,
+        });
+        answers.collect()
+    }
+
     #[test]
     fn each_more_has_one_answer_which_begins_behind_the_one_before_it() {
         let mut copy = copy();
@@ -402,11 +438,22 @@ mod tests {
             let parts = Ok([Part::Records { first, run: own(first) }].into());
             copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts, next: Cursor::new(first + 1) });
         }
-        let answers = said(&mut copy).into_iter().filter_map(|it| match it {
-            Upkeep::Pulled { from, answer } => Some((from, answer.count())),
-            _ => None,
-        });
-        assert_eq!(Vec::from_iter(answers), [(3, 1), (4, 1), (5, 0), (5, 0)]);
+        assert_eq!(answers(&mut copy), [(3, 1), (4, 1), (5, 0), (5, 0)]);
+    }
+
+    #[test]
+    fn a_page_is_read_once_for_the_rest_of_a_pull_and_anew_for_any_other() {
+        for (through, due) in [(1_100, &[(1, 512), (513, 512), (1_025, 76)][..]), (1_200, &[(1, 512)])] {
+            let mut copy = copy();
+            copy.disk.summary.applied = 2_000;
+            copy.take_pull(A, 1, 1_100);
+            let parts = Ok((1..=1_100).map(|first| Part::Records { first, run: own(first) }).collect());
+            copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts, next: Cursor::new(1_101) });
+            copy.take_pull(A, 513, through);
+            copy.take_more(A);
+            assert_eq!(answers(&mut copy), due);
+            assert!(copy.others[&A].pulls.unsent.0.is_empty());
+        }
     }
 
     #[test]

@@ -49,6 +49,13 @@ pub(super) struct Standing {
     pub heard_grants: u64,
 }
 
+impl Standing {
+    /// The round trip to it, in steps that are worth a choice.
+    pub fn remoteness(&self) -> u128 {
+        self.rtt.map_or(u128::MAX, |rtt| rtt.as_micros() / GAIN.as_micros())
+    }
+}
+
 /// A node that should lead instead of this one.
 #[derive(Clone, Copy, Debug)]
 struct Successor {
