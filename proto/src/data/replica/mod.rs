@@ -420,6 +420,7 @@ impl Replica {
         let Some(write) = self.writes.pop_front() else { return };
         self.durable = self.durable.max(write.end);
         self.pace.wrote(write.since, now);
+        self.pace.remember(self.kept.outline.terms_behind(self.committed));
         // It let its turns pass because of the disk: that is no reason to wait ever longer. An election that is under way keeps its time.
         if was_hung && !matches!(self.role, Role::Candidate { .. }) {
             self.tries = self.tries.min(1);

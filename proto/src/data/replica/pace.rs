@@ -45,6 +45,8 @@ pub(super) struct Pace {
     sync: Duration,
     /// Elections in which it stood in vain since it last heard a leader: the disks of others may be slower than its own.
     pub lost: u32,
+    /// The most terms that have committed nothing, since a write last took no longer than the upper limit.
+    barren: usize,
 }
 
 impl Pace {
@@ -60,9 +62,16 @@ impl Pace {
         }
     }
 
+    /// So many terms had committed nothing at the last write. While the disk stays too slow for the limit, each record would take as many.
+    pub fn remember(&mut self, terms: usize) {
+        let is_too_slow = self.last > self.limits.most && !planted!(PatienceForgotten);
+        self.barren = if is_too_slow { self.barren.max(terms) } else { 0 };
+    }
+
     /// How long a leader waits for its disk: `usual`, or longer for one that is known to be slow, as the others may have no faster ones.
     /// If so many `terms` have committed nothing, their leaders may have given up too soon. A copy has room for only so many.
     pub fn write_limit(&self, usual: Duration, terms: usize) -> Duration {
+        let terms = terms.max(self.barren);
         let in_vain = if planted!(TermsPileUp) { 0 } else { terms.saturating_sub(IN_VAIN as usize).min(16) };
         self.last.saturating_mul(4).min(self.limits.most.saturating_mul(1 << in_vain)).max(usual)
     }
@@ -112,6 +121,18 @@ mod tests {
 
     fn at(n: u64) -> Instant {
         Instant::ZERO + millis(n)
+    }
+
+    #[test]
+    fn a_leader_waits_longer_than_the_limit_until_a_write_keeps_that() {
+        let mut pace = Pace { limits: Timeouts::new(millis(150), millis(300)), ..Pace::default() };
+        for (now, took, terms, limit) in
+            [(2_000, 1_400, 6, 2_400), (4_000, 1_400, 0, 2_400), (6_000, 300, 0, 300)]
+        {
+            pace.wrote(at(now - took), at(now));
+            pace.remember(terms);
+            assert_eq!(pace.write_limit(Duration::ZERO, 0), millis(limit));
+        }
     }
 
     #[test]

@@ -76,13 +76,19 @@ pub(super) fn unread(crew: &mut Crew) -> Outcome {
     crew.has_all(3)
 }
 
-/// Each commit takes longer than a leader is to wait for it. They wait longer in the end.
+/// Each commit takes longer than a leader is to wait for it. They wait longer in the end, and from then on.
 pub(super) fn impatient(crew: &mut Crew) -> Outcome {
     let nodes = &VOTERS[..crew.case([1, 3])];
     crew.open_as(nodes, &|log| log.replicas(nodes.len()).timeouts(ms(150), ms(300)))?;
     nodes.iter().for_each(|node| crew.folder(*node, RECORDS).worsen(0, &DiskFault::Slow(ms(700))));
     crew.appends(1, Kind::Plain, 0)?;
-    crew.appends(1, Kind::Plain, 0).map(drop)
+    let before = crew.status(1)?.term;
+    (0..4).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    let terms = crew.status(1)?.term - before;
+    crew.holds(
+        &format!("available: four more records take few elections, and have taken {terms}"),
+        terms <= 8,
+    )
 }
 
 /// The majority needs a slow disk. Whoever has a fast one loses its patience before the votes are written: the old leader, or its successor too.
