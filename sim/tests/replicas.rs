@@ -127,7 +127,7 @@ at 1s on mark "a member, called 0, hands out the jobs" 1 disk 0 slow 300ms for 9
 
 #[test]
 fn a_lender_that_was_away_can_serve_alone() {
-    live(&Plan::quiet("replicas", 568, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
+    live(&Plan::quiet("replicas", 968, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
     let reached = marks::take().marks;
     for mark in
         ["a member that was away serves alone", "a poll waits for what its bus has flushed at another member"]

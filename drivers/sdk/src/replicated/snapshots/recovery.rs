@@ -243,14 +243,30 @@ impl Keeper {
         Ok(all)
     }
 
+    /// The snapshots in the folder that are not held: the disk has refused them, or could not read them. The next start would take them.
+    async fn strays(&mut self) -> Result<Vec<Saved>, String> {
+        self.remove_replaced().await;
+        let unlisted = |why| format!("its snapshots cannot be listed now ({why}): try again");
+        let (mut found, _) = self.store.list().await.map_err(unlisted)?;
+        found
+            .retain(|it| self.held(&it.name).is_none_or(|held| self.store.file(held) != self.store.file(it)));
+        Ok(found)
+    }
+
     /// Only this task gives snapshots their names, so the copy has been told of all. Fetches end with their offers.
     pub(super) async fn recover(&mut self, log: u64, caller: &Sender<String>) -> Result<(), String> {
-        let left = self.all_left().await?;
+        let (left, strays) = (self.all_left().await?, self.strays().await?);
         if caller.is_closed() {
             return Ok(());
         }
         let (end, before) = (self.group.end(), self.group.status().log);
         check_recovery(&self.store, &left, self.group.gone(), end).await?;
+        // The new log would have other records at its positions.
+        if let Some(file) = strays.iter().find(|it| it.covers() > end).map(|it| self.store.file(it)) {
+            return Err(format!(
+                "the snapshot `{file}` is ahead of the records, and the disk has failed at it: open the log again there, or remove that file"
+            ));
+        }
         self.group.recover(log);
         self.offers = self.group.offers_now().await.unwrap_or_default().0;
         if self.group.status().log != before {
