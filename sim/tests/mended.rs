@@ -84,6 +84,23 @@ fn a_reader_gets_those_of_the_damaged_records_that_the_others_have_not_trimmed()
 }
 
 #[test]
+fn damaged_records_come_from_the_nearer_member() {
+    for far in [1, 2] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(8 * KEEP));
+        let written = write(&mut all, 0, 135);
+        let had = read(&mut all, 0, &written);
+        all.world.set_links(0, far, &LinkConfig { rate: Some(500_000), ..LinkConfig::delay(20 * MS) });
+        all.world.set_links(1, 2, &LinkConfig::delay(20 * MS));
+        lose(&mut all, 0, 1..2, 8 * KEEP);
+        all.run_for(secs(5));
+        let begin = all.world.now();
+        assert_eq!(read(&mut all, 0, &had), had);
+        assert!(all.world.now() - begin < secs(1), "{:?} if {far} is far", all.world.now() - begin);
+    }
+}
+
+#[test]
 fn a_member_that_keeps_everything_loses_none_of_its_records_when_it_has_missed_others() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));

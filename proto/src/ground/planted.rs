@@ -253,7 +253,7 @@ bugs! {
     DamageWaits: "a copy asks for damaged records only when it has all before a base",
     TurnEndsInLine: "a member's turn for damaged records ends while it answers the questions before that one",
     PageReadAgain: "a member reads a page anew for each answer that it takes from it",
-    FarthestAsked: "a copy fetches old records from the first voter that has them, however far that is",
+    FarthestAsked: "a copy fetches records from the first member that has them, however far that is",
     PatienceForgotten: "after each commit, leaders wait too little again for disks that are still slow",
     WishesFlood: "a member says all its wishes at once, however many there are",
     WishesPileUp: "a member goes on saying its wishes to a leader that it does not hear",

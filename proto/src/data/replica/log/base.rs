@@ -262,10 +262,7 @@ impl Replicated {
         if is_writing && !(base.giver.is_some() && self.disk.has_room(0)) {
             return;
         }
-        if !planted!(FarthestAsked) {
-            let remoteness = |node: &EntityId| self.others.get(node).map(|it| it.standing.remoteness());
-            base.sources.sort_by_key(|node| (*node != base.leader, remoteness(node)));
-        }
+        base.sources.sort_by_key(|node| (*node != base.leader, self.remoteness(node)));
         let heard = base.sources.iter().filter(|node| replica.hears(node));
         let heard = heard.filter_map(|node| self.others.get_key_value(node));
         let from = replica.committed + 1;

@@ -92,6 +92,7 @@ impl Replicated {
         if sources.is_empty() || replica.is_leader() {
             sources.extend(self.full_voters(replica));
         }
+        sources.sort_by_key(|node| self.remoteness(node));
         let sources = sources.iter().filter_map(|node| self.others.get_key_value(node));
         let from = replica.committed + 1;
         if may_ask && let Some(node) = search.turn(now, from, sources) {

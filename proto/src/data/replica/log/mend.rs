@@ -334,8 +334,9 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
-        let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
-        if let Some(node) = damage.search.turn(now, first, heard) {
+        let mut heard = Vec::from_iter(self.others.iter().filter(|(node, _)| replica.hears(node)));
+        heard.sort_by_key(|(node, _)| self.remoteness(node));
+        if let Some(node) = damage.search.turn(now, first, heard.iter().copied()) {
             // A patch that goes beyond its last record would be removed at the next start.
             let through = self.disk.summary.applied.min(damage.reach - 1).max(first);
             return self.pull(node, Need::Damage, first, through);

@@ -49,13 +49,6 @@ pub(super) struct Standing {
     pub heard_grants: u64,
 }
 
-impl Standing {
-    /// The round trip to it, in steps that are worth a choice.
-    pub fn remoteness(&self) -> u128 {
-        self.rtt.map_or(u128::MAX, |rtt| rtt.as_micros() / GAIN.as_micros())
-    }
-}
-
 /// A node that should lead instead of this one.
 #[derive(Clone, Copy, Debug)]
 struct Successor {
@@ -243,6 +236,12 @@ impl Replicated {
     /// The round trip to a node was measured.
     pub(super) fn measured(&mut self, node: EntityId, rtt: Duration) {
         self.others.get_mut(&node).into_iter().for_each(|other| other.standing.rtt = Some(rtt));
+    }
+
+    /// The round trip to a member, in steps that are worth a choice.
+    pub(super) fn remoteness(&self, node: &EntityId) -> u128 {
+        let rtt = self.others.get(node).and_then(|it| it.standing.rtt).filter(|_| !planted!(FarthestAsked));
+        rtt.map_or(u128::MAX, |rtt| rtt.as_micros() / GAIN.as_micros())
     }
 
     /// A node says how far it is from a majority.
