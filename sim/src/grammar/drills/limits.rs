@@ -1,5 +1,7 @@
 //! What the guide names as a limit is passed while a fault lasts.
 
+use std::time::Duration;
+
 use net_proto::bus::mesh::Why;
 use net_sdk::log::Status;
 use net_sdk::{ChannelError, FoldError};
@@ -104,6 +106,15 @@ fn with_archive(crew: &mut Crew) -> Outcome {
     crew.latest(3).map(drop)
 }
 
+/// A new archive opens within this time, and has the record at that position.
+fn joins(crew: &mut Crew, position: u64, limit: Duration) -> Outcome {
+    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
+    crew.patience = limit;
+    crew.have_opened(&[SPARE], &calls)?;
+    let is_there = crew.finds(SPARE, position)?;
+    crew.holds("kept: a new archive has the old records", is_there)
+}
+
 /// A new archive is 400 ms from the others, there and back. Each answer has one record, and a `send_buffer` nearly two. That takes some 28 s,
 /// and 44 s with one answer at a time.
 pub(super) fn far(crew: &mut Crew) -> Outcome {
@@ -113,11 +124,7 @@ pub(super) fn far(crew: &mut Crew) -> Outcome {
     // At the archive, so that it misses none.
     (0..60).try_for_each(|_| crew.appends(3, Kind::Plain, 540 << 10).map(drop))?;
     crew.trim(&[1, 2])?;
-    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
-    crew.patience = ms(36_000);
-    crew.have_opened(&[SPARE], &calls)?;
-    let is_there = crew.finds(SPARE, first)?;
-    crew.holds("kept: a new archive has the old records", is_there)
+    joins(crew, first, ms(36_000))
 }
 
 /// Its reader meets a damaged record while an archive fetches what it has missed, from the only member that has both. The link is
@@ -164,11 +171,7 @@ pub(super) fn nearest(crew: &mut Crew) -> Outcome {
         crew.appends(node, Kind::Plain, 500 << 10)?;
     }
     crew.trim(&[1])?;
-    let calls = crew.begin_to_open(&[SPARE], &|log| log.keep(ALL))?;
-    crew.patience = ms(12_000);
-    crew.have_opened(&[SPARE], &calls)?;
-    let is_there = crew.finds(SPARE, first)?;
-    crew.holds("kept: a new archive has the old records", is_there)
+    joins(crew, first, ms(12_000))
 }
 
 /// Each record is a batch of its own, so one page of the old archive has twelve answers for the new one.
