@@ -320,11 +320,19 @@ pub(super) fn jam_unnoted(crew: &mut Crew) -> Outcome {
     crew.world.run_for(ms(50))?;
     crew.kills(1);
     crew.world.run_for(WATCH)?;
+    // The news may have been behind the second record, and lost with the leader. Then only room for both helps, as the guide asks for.
+    let knows = |node: &u32| crew.status(*node).is_ok_and(|it| it.committed >= position);
+    let witness = [2, 3].into_iter().find(knows);
     // They cannot vote while a record waits for room. One comes back, and has fewer records than the old leader.
     [2, 3].into_iter().for_each(|node| crew.kills(node));
-    let calls = crew.begin_to_open(&[2], &|log| log.when_full(WhenFull::Trim))?;
+    let back = witness.unwrap_or(2);
+    if witness.is_none() {
+        let disks = [RECORDS, SNAPSHOTS].map(|which| crew.folder(back, which));
+        Disk::share(&disks.each_ref(), 4 * SIZE as u64);
+    }
+    let calls = crew.begin_to_open(&[back], &|log| log.when_full(WhenFull::Trim))?;
     open(crew, &[1])?;
     crew.compute(&[1], OLD)?;
-    crew.have_opened(&[2], &calls)?;
-    [1, 2].into_iter().try_for_each(|node| crew.appends(node, Kind::Plain, 0).map(drop))
+    crew.have_opened(&[back], &calls)?;
+    [1, back].into_iter().try_for_each(|node| crew.appends(node, Kind::Plain, 0).map(drop))
 }
