@@ -1,5 +1,6 @@
 //! The disk refuses a snapshot, and its file is there all the same.
 
+use net_proto::storage::StoreOp;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -55,4 +56,28 @@ fn a_recovered_log_has_no_refused_snapshot_of_the_old_one() {
         has_one
     };
     assert!((0..4).filter(has_had_one).count() > 0);
+}
+
+#[test]
+fn no_copy_is_recovered_beside_a_snapshot_that_is_ahead_and_that_it_does_not_hold() {
+    let (mut all, _folds) = back(0);
+    (0..2).for_each(|host| all.crash(host));
+    all.run_for(secs(10));
+    let (theirs, own) = (all.world.disk(0, SNAPSHOTS), all.world.disk(2, SNAPSHOTS));
+    // A name begins with the number of its copy.
+    let newer = theirs.names().pop().expect("a snapshot");
+    let file = format!("{}{}", &own.names()[0][..8], &newer[8..]);
+    own.put(&file, &theirs.content(&newer).unwrap());
+    assert!(furthest(&all) > 100);
+    let recover = |all: &mut Machines| {
+        let mesh = all.node(3);
+        all.on(3, async move { mesh.connect(id(2)).await.unwrap().log("orders").recover().await })
+    };
+    let before = all.status(2).log;
+    let refusal = recover(&mut all).unwrap_err().to_string();
+    assert!(refusal.contains(&file), "{refusal}");
+    assert_eq!(all.status(2).log, before);
+    own.hold().run(StoreOp::Remove { file }).unwrap();
+    recover(&mut all).unwrap();
+    assert_ne!(all.status(2).log, before);
 }
