@@ -255,6 +255,8 @@ bugs! {
     PageReadAgain: "a member reads a page anew for each answer that it takes from it",
     FarthestAsked: "a copy fetches records from the first member that has them, however far that is",
     PatienceForgotten: "after each commit, leaders wait too little again for disks that are still slow",
+    JamUncompared: "a leader counts its records as committed when a full voter gives it as many, though they are others",
+    TermLags: "a disk says that records are committed, and lacks the term in which the copy has learnt that",
     WishesFlood: "a member says all its wishes at once, however many there are",
     WishesPileUp: "a member goes on saying its wishes to a leader that it does not hear",
     LeaverPassedOver: "a leader that cannot feed the new voters hands over to none of those that are to go",

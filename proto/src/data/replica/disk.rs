@@ -160,6 +160,10 @@ pub(super) struct Disk {
     /// The last position that the newest summary calls committed, and that a durable one does.
     marked: u64,
     pub settled: u64,
+    /// The term in which it has applied the last record, since it was opened.
+    pub committed_in: u64,
+    /// The term of the newest mark [`REPLICA`] that it has read or set.
+    term: u64,
     /// The last record for readers among those behind which the copy has begun, since it was opened.
     last_gone: u64,
     /// Positions between two records for readers, applied since it was opened; and those before the very first one, on which a state may have
@@ -194,6 +198,8 @@ impl Disk {
             held: 0,
             marked: 0,
             settled: 0,
+            committed_in: 0,
+            term: 0,
             last_gone: 0,
             hidden: Vec::new(),
             hole: 0,
@@ -212,6 +218,7 @@ impl Disk {
         let mut kept = Kept::decode_exact(kept).ok().filter(|kept| summary.is_of(kept)).ok_or(Unsound)?;
         self.go_on_from(summary)?;
         kept.take_back(self.summary.end);
+        self.term = kept.term;
         Ok(Some(kept))
     }
 
@@ -255,10 +262,24 @@ impl Disk {
 
     /// This is in the very next commit, which may come before that of the first write.
     pub fn keep_first(&mut self, kept: &Kept) -> Result<(), Unsound> {
-        let kept = kept.to_vec();
-        self.summary.kept = crate::hash::of(&kept);
-        self.mark_kept(&kept)?;
+        self.keep(kept)?;
         self.mark_summary()
+    }
+
+    fn keep(&mut self, kept: &Kept) -> Result<(), Unsound> {
+        let mark = kept.to_vec();
+        (self.summary.kept, self.term) = (crate::hash::of(&mark), kept.term);
+        self.mark_kept(&mark)
+    }
+
+    /// No commit says that a record is committed in an earlier term than the copy has learnt that in: after a crash it would follow a leader
+    /// that has other records. The write with that term may wait behind records, and has the vote.
+    fn keep_term(&mut self) -> Result<(), Unsound> {
+        if self.term >= self.committed_in || planted!(TermLags) {
+            return Ok(());
+        }
+        let Some(Ok(kept)) = self.files.marked(REPLICA).map(Kept::decode_exact) else { return Ok(()) };
+        self.keep(&Kept { term: self.committed_in, vote: 0, leader: 0, ..kept })
     }
 
     /// [`EARLIER`] goes with it: a copy opens only if the newest such commit is whole, and without that mark it would remove its old files.
@@ -471,9 +492,8 @@ impl Disk {
             self.queue.pop_front();
             self.writing += 1;
         }
-        if let Some(kept) = kept.map(|kept| kept.to_vec()) {
-            self.summary.kept = crate::hash::of(&kept);
-            self.mark_kept(&kept)?;
+        if let Some(kept) = kept {
+            self.keep(&kept)?;
         }
         self.mark_summary()?;
         self.files.commit(runs).map_err(|_| Unsound)
@@ -516,6 +536,7 @@ impl Disk {
     }
 
     fn mark_summary(&mut self) -> Result<(), Unsound> {
+        self.keep_term()?;
         let Summary { applied, visible, gone, .. } = self.summary;
         let (applied, visible) = (applied.max(gone), visible.max(self.last_gone));
         let summary = Summary { applied, visible, ..self.summary };
@@ -729,6 +750,32 @@ mod tests {
         run(&mut disk, &mut folder, &mut { usize::MAX });
         assert_eq!((disk.queued, disk.files.oldest_ends()), (0, None), "no second file hides any");
         assert_eq!(open(&mut folder).1, Some(kept));
+    }
+
+    #[test]
+    fn no_commit_calls_a_record_committed_before_the_term_in_which_that_was_learnt() {
+        for operations in 0..12 {
+            let (mut folder, mut kept) = (Folder::new(), Kept::new(7));
+            let (mut disk, _) = open(&mut folder);
+            disk.write(write(&mut kept, 0, 1, false));
+            run(&mut disk, &mut folder, &mut { usize::MAX });
+            disk.committed_in = 3;
+            assert!(disk.apply(2).is_some());
+            // The two writes cannot share a commit.
+            disk.write(write(&mut kept, 2, 2, false));
+            disk.write(write(&mut kept, 9, 3, true));
+            run(&mut disk, &mut folder, &mut { operations });
+
+            let (disk, found) = open(&mut folder);
+            let Kept { term, vote, .. } = found.unwrap();
+            let due = match disk.summary {
+                Summary { applied: 0, .. } => (1, 1),
+                Summary { gone: 0, .. } => (3, 0),
+                _ => (3, 3),
+            };
+            assert_eq!((term, vote), due, "{operations}");
+            assert!(operations < 11 || vote == 3, "it is done by now");
+        }
     }
 
     #[test]

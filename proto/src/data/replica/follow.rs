@@ -119,8 +119,17 @@ impl Replica {
         self.votes.take_if(|_| leader.is_some() || planted!(VotesDropped));
     }
 
+    /// Gives up the lead. An OVER that it has put off for a successor counts now: records that were committed in that term may follow it.
+    pub(super) fn resign(&mut self, out: &mut Vec<Out>) {
+        let has_ended_term = self.lead.moving.as_ref().is_some_and(|it| it.has_ended_term);
+        self.stop(out);
+        if has_ended_term {
+            self.adopt(self.kept.term + 1, out);
+        }
+    }
+
     /// Leads no more, and says so: nobody would notice, as this node is heard.
-    pub(super) fn stop(&mut self, out: &mut Vec<Out>) {
+    fn stop(&mut self, out: &mut Vec<Out>) {
         self.follow(None);
         self.tries = self.tries.max(1);
         for follower in mem::take(&mut self.lead).progress.into_keys() {
@@ -172,6 +181,13 @@ impl Replica {
         self.matched = self.matched.max(end);
         let matched = if planted!(CommitUnmatched) { self.last().position } else { self.matched };
         self.commit(committed.min(matched), out);
+    }
+
+    /// Another member has a committed record at this place. That proves nothing of one of another term, also at a leader: it may have been replaced.
+    pub(super) fn commit_if_same(&mut self, place: Place, out: &mut Vec<Out>) {
+        if self.has(place) || planted!(JamUncompared) {
+            self.commit(place.position, out);
+        }
     }
 
     /// Whether its records up to this place of a leader's are the same.

@@ -270,7 +270,7 @@ impl Replica {
         self.count(out);
         let has_left = !self.members().may_lead(self.kept.replica) && self.committed >= self.kept.newest().0;
         if has_left || !self.hears_majority() || self.is_stranded() {
-            return self.stop(out);
+            return self.resign(out);
         }
         self.count_rounds(now);
         self.lead.tried = self.lead.tried.filter(|copy| {

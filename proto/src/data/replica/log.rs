@@ -844,6 +844,9 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let (upto, is_founded) =
             (replica.committed.min(replica.durable), replica.kept.settled.1.is_founded());
+        if upto > self.disk.summary.applied {
+            self.disk.committed_in = replica.term();
+        }
         if self.disk.skip(upto) {
             self.has_missed();
         }

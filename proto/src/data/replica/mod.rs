@@ -439,7 +439,7 @@ impl Replica {
     pub fn handle_timeout(&mut self, now: Instant, out: &mut Vec<Out>) {
         if self.is_leader() {
             if self.is_hung(now) {
-                self.stop(out);
+                self.resign(out);
             } else if let Some(moving) =
                 self.lead.moving.take_if(|it| it.until <= now && !planted!(HandOverStays))
                 && moving.has_ended_term

@@ -426,6 +426,20 @@ fn a_leader_whose_disk_is_always_slow_keeps_the_lead() {
 }
 
 #[test]
+fn a_leader_that_gives_up_during_a_hand_over_remembers_that_its_term_is_over() {
+    let [.., mut leader] = states();
+    agree(&mut leader);
+    let term = leader.term();
+    run(&mut leader, |it, out| it.hand_over(NOW, NODES[1], out).expect("it votes"));
+    hear(&mut leader, 2, 1, Say::Over);
+    assert_eq!((leader.is_leader(), leader.term()), (true, term));
+    run(&mut leader, |it, out| {
+        [2, 1].into_iter().for_each(|peer| it.handle(NOW, In::Silent(NODES[peer]), out))
+    });
+    assert_eq!((leader.is_leader(), leader.term()), (false, term + 1));
+}
+
+#[test]
 fn a_successor_that_catches_up_at_the_last_moment_has_a_round_to_answer() {
     let [.., mut leader] = states();
     let mut out = Vec::new();

@@ -8,6 +8,7 @@ mod copies;
 mod crew;
 mod damage;
 mod database;
+mod deposed;
 mod edges;
 mod events;
 mod founding;
@@ -272,6 +273,8 @@ const ALL: &[(&str, Drill)] = &[
     ("a reader meets a damaged record while its copy catches up", limits::damaged_meanwhile),
     ("one of two old archives is far from a new one", limits::nearest),
     ("a new archive fetches many small batches", limits::small),
+    ("a leader that was replaced hands over, and asks a full voter what is committed", deposed::uncompared),
+    ("a full voter learns in a new term that a record is committed, and restarts", deposed::term_lags),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -283,7 +286,14 @@ pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
 
 /// Marks that a campaign must reach.
 pub(super) fn required() -> impl Iterator<Item = &'static str> {
-    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT, LENT, takeovers::OVERTAKEN, outdated::REPLACED])
+    ALL.iter().map(|(name, _)| *name).chain([
+        JAMMED,
+        LEAPT,
+        LENT,
+        takeovers::OVERTAKEN,
+        outdated::REPLACED,
+        deposed::UNAWARE,
+    ])
 }
 
 /// That of the drill whose turn it is. Each has two in a row, so a new one at the end of the list moves no other.

@@ -7,8 +7,8 @@ use super::pull::{Lack, Need, Search};
 use super::{Phase, Replicated};
 use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
-use crate::replica::Replica;
 use crate::replica::upkeep::Answer;
+use crate::replica::{Place, Replica};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
@@ -110,10 +110,9 @@ impl Replicated {
         match answer {
             _ if from != replica.committed + 1 => {}
             Answer::Records { .. } if replica.is_leader() && planted!(JamUntaught) => {}
-            Answer::Records { runs, .. } if replica.is_leader() => {
-                // It has all that was committed up to its term, and has been told of a later one.
-                let end = replica.committed + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
-                replica.commit(end.min(replica.lead.begins - 1), &mut self.out);
+            Answer::Records { term, .. } if replica.is_leader() => {
+                let position = (replica.committed + answer.count()).min(replica.lead.begins - 1);
+                replica.commit_if_same(Place { term, position }, &mut self.out);
                 replica.settle(now, &mut self.out);
             }
             Answer::Records { term, runs } if !follows => replica.learn(now, term, runs, None, &mut self.out),

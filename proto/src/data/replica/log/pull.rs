@@ -259,9 +259,9 @@ impl Replicated {
         if other.pulls.rest.replace(pull) != Some(pull) || planted!(PageReadAgain) {
             other.pulls.unsent = Runs::default();
         }
-        // With them it must not follow a leader from before they were committed, so it has to know this term. A leader has said that.
+        // With them it must not follow a leader from before they were committed, so it has to know this term. A leader has told its followers.
         if let Phase::Keeping(replica, _) = &self.phase
-            && !replica.is_leader()
+            && !replica.lead.progress.contains_key(&node)
         {
             replica.say(node, Say::Over, &mut self.out);
             self.carry_out();
@@ -412,6 +412,24 @@ mod tests {
         copy.pulled(Instant::ZERO, A, 3, Answer::NotNow);
         copy.pull(A, Need::Damage, 1, 2);
         assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2 }]);
+    }
+
+    #[test]
+    fn a_leader_says_its_term_before_it_answers_a_node_that_is_not_its_follower() {
+        for is_follower in [false, true] {
+            let mut copy = copy();
+            let Phase::Keeping(replica, _) = &mut copy.phase else { unreachable!() };
+            replica.role = crate::replica::Role::Leader;
+            if is_follower {
+                replica.progress_of(A);
+            }
+            copy.told.clear();
+            copy.take_pull(A, 1, 1);
+            let Some(Told::Send { message, .. }) = copy.told.front() else { panic!("it answers") };
+            let is_over =
+                matches!(Message::decode_exact(message), Ok(Message::Frame(it)) if it.say == Say::Over);
+            assert_eq!(is_over, !is_follower);
+        }
     }
 
     fn own(position: u64) -> Run {
