@@ -614,9 +614,12 @@ impl Exec {
             let mut state = self.state();
             let tasks: Vec<Task> = state.tasks.iter_mut().filter_map(Option::take).collect();
             let works = std::mem::take(&mut state.works);
+            let is_over = tasks.is_empty() && works.is_empty();
+            // One that hangs has wakers, too.
+            let _disks = is_over.then(|| std::mem::take(&mut state.disks));
             // What is dropped takes the lock, and may start another task.
             drop(state);
-            if tasks.is_empty() && works.is_empty() {
+            if is_over {
                 return;
             }
         }

@@ -312,3 +312,20 @@ fn a_world_that_is_dropped_leaves_nothing_behind() {
         assert!(left < 32 << 10, "{name}: {left} bytes are left");
     }
 }
+
+#[test]
+fn a_world_that_ends_while_a_disk_hangs_is_freed() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = LIVE.load(Ordering::Relaxed);
+    {
+        let mut all = Machines::new(&[""]);
+        all.open([0], |log| log.voters([id(0)]));
+        let (log, disk) = (all.log(0), all.world.disk(0, "node/net-logs/orders"));
+        disk.put("ballast", &vec![7; 4 << 20]);
+        disk.stall();
+        all.begin(0, async move { log.append("one")?.await });
+        all.run_for(secs(1));
+    }
+    let left = LIVE.load(Ordering::Relaxed).saturating_sub(before);
+    assert!(left < 1 << 20, "{left} bytes are left");
+}
