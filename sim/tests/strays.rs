@@ -72,9 +72,10 @@ fn no_copy_is_recovered_beside_a_snapshot_that_is_ahead_and_that_it_does_not_hol
     let recover = |all: &mut Machines| {
         let mesh = all.node(3);
         all.on(3, async move { mesh.connect(id(2)).await.unwrap().log("orders").recover().await })
+            .map_err(|error| error.to_string())
     };
     let before = all.status(2).log;
-    let refusal = recover(&mut all).unwrap_err().to_string();
+    let refusal = recover(&mut all).unwrap_err();
     assert!(refusal.contains(&file), "{refusal}");
     assert_eq!(all.status(2).log, before);
     own.hold().run(StoreOp::Remove { file }).unwrap();

@@ -218,7 +218,9 @@ impl Snapshots {
 
     /// Of the records for readers this copy has those behind `gone`, up to the position `applied`.
     pub fn has_records(&mut self, gone: u64, applied: u64) {
-        let gap = self.gaps.values().copied().filter(|gap| *gap > applied).fold(gone, u64::max);
+        // Others repeat it. If it ended when they withdraw it, two copies that lag could pass it to and fro for ever.
+        let before = (!planted!(GapEchoes)).then_some(self.gap);
+        let gap = self.gaps.values().copied().chain(before).filter(|gap| *gap > applied).fold(gone, u64::max);
         if core::mem::replace(&mut self.gap, gap) != gap {
             self.compared.counted = None;
         }
@@ -255,6 +257,7 @@ impl Snapshots {
     pub fn forget(&mut self, is_stranger: impl Fn(&EntityId) -> bool) {
         self.heard.retain(|node, _| !is_stranger(node));
         self.away.retain(|node, _| !is_stranger(node));
+        self.gap = 0;
         self.compare();
     }
 
@@ -503,6 +506,22 @@ mod tests {
         let mut all = Snapshots { heard, ..Snapshots::default() };
         all.hold(own.into());
         all
+    }
+
+    #[test]
+    fn the_gap_of_another_copy_stays_until_this_one_has_come_so_far_or_that_is_of_another_log() {
+        let ends: [fn(&mut Snapshots); 2] = [|all| all.has_records(2, 9), |all| all.forget(|_| true)];
+        for end in ends {
+            let mut all = known(&[], &[&[]]);
+            for said in [9, 0] {
+                all.hear_gap(NODES[1], said);
+                all.has_records(2, 5);
+                assert_eq!(all.gap(), 9);
+            }
+            end(&mut all);
+            all.has_records(2, 5);
+            assert_eq!(all.gap(), 2);
+        }
     }
 
     #[test]

@@ -275,6 +275,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a new archive fetches many small batches", limits::small),
     ("a leader that was replaced hands over, and asks a full voter what is committed", deposed::uncompared),
     ("a full voter learns in a new term that a record is committed, and restarts", deposed::term_lags),
+    ("two members lag behind what a lost copy had trimmed", room::gap_of_nobody),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
