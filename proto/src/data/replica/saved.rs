@@ -329,10 +329,10 @@ impl Snapshots {
         self.compared.shortest.is_some_and(|covered| covered < position) && !planted!(UnmadeIgnored)
     }
 
-    /// Whether any copy is known to have a snapshot.
+    /// Whether any copy is known to have a fold, with or without a snapshot.
     pub fn has_any(&self) -> bool {
         let all = self.own.iter().chain(self.heard.values()).chain(self.away.values());
-        all.flatten().any(|saved| saved.covers() > 0)
+        all.flatten().any(|saved| saved.form != Form::Forgotten)
     }
 
     /// Whether a node lacks a fold, and may say that it lacks nothing: it can compare itself only with those that it has heard. So it is if
