@@ -168,12 +168,16 @@ pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
 }
 
 /// The records in the synced commits of a copy's newest file that end behind this position. Not those of the last one, which may be torn;
-/// nor those that it has given up: that is written before the file which hides them.
+/// nor those that it has given up: that is written before the file which hides them, and a program that is killed leaves it to the next one also
+/// without a sync.
 pub(super) fn behind(disk: &Disk, position: u64) -> Vec<u64> {
+    let newest = disk.changed().into_iter().rfind(|name| name.starts_with('0'));
+    let written = newest.and_then(|name| backwards(&disk.content(&name)?).next()?.last());
     let found = disk.find_synced(|name, file| {
         let mut records = Vec::new();
         let mut whole = name.starts_with('0').then(|| backwards(file))?;
-        let last = whole.next().and_then(|commit| commit.last()).unwrap_or(u64::MAX);
+        let synced = whole.next().and_then(|commit| commit.last());
+        let last = synced.into_iter().chain(written).min().unwrap_or(u64::MAX);
         for commit in whole.take_while(|commit| commit.end > position + 1) {
             let mut end = commit.end;
             for run in commit.content.runs.iter().rev() {

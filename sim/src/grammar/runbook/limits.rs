@@ -39,7 +39,11 @@ pub(super) fn fill_disks(op: &mut Operator, _: u32) -> Outcome<bool> {
     }
     hit.iter().for_each(|node| op.folder(*node, RECORDS).mend(0));
     op.floods()?;
-    // Members may have stepped aside.
+    // Members may have stepped aside, and do so until they have tried their disks again.
+    op.until(|op| {
+        let shows = |node: &u32| op.status(*node).is_some_and(|it| it.is_full || !it.full.is_empty());
+        holds(!op.members.iter().any(shows), || "full: all disks have room, and one is shown".into())
+    })?;
     op.names(voters)?;
     prefer_nobody(op)
 }
