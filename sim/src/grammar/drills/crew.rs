@@ -17,7 +17,7 @@ use super::verify::verify;
 use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::fleet::identity;
-use crate::grammar::replicas::{outages, promises};
+use crate::grammar::replicas::{chatter, outages, promises};
 use crate::grammar::work::ms;
 use crate::keyed::{Domain, Rng};
 use crate::null::Null;
@@ -93,6 +93,7 @@ impl Crew {
         let config = WorldConfig::new(seed).link(LinkConfig::delay(ms(rng.range(1, 8))));
         let mut world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
         promises::watch(&mut world);
+        chatter::watch(&mut world);
         outages::guard(&mut world, |_, disk| disk.injured() == 0 && !disk.is_altered());
         world.make_disks_spiteful();
         world.preempt("net log");

@@ -9,6 +9,7 @@ use net_sdk::rt;
 use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
+use crate::grammar::replicas::chatter::CALLS;
 use crate::grammar::work::ms;
 
 /// So many ask at each member, and each so often.
@@ -42,6 +43,7 @@ pub(super) fn resting(crew: &mut Crew) -> Outcome {
     let last = crew.appends(1, Kind::Plain, 0)?;
     crew.world.run_for(WATCH)?;
     let (log, before) = (crew.log(node), VOTERS.map(|node| crew.world.disk_operations(node)));
+    crew.world.note(node, CALLS, 500);
     let found = crew.does(node, "latest: a member gets it", async move {
         for _ in 0..500 {
             log.latest().await?;
@@ -100,7 +102,11 @@ pub(super) fn shared(crew: &mut Crew) -> Outcome {
     crew.elects(1)?;
     // Its answers are on their way for long.
     crew.world.set_links(1, SPARE, &LinkConfig::delay(ms(30)));
-    let (writer, confirmed) = (crew.case([1, 2]), Arc::new(AtomicU64::new(0)));
+    crew.case([[1, 2], [2, 1]]).into_iter().try_for_each(|writer| ask_beside(crew, writer))
+}
+
+fn ask_beside(crew: &mut Crew, writer: u32) -> Outcome {
+    let confirmed = Arc::new(AtomicU64::new(0));
     let mut calls = Vec::new();
     for node in [1, 2, 3, SPARE].repeat(CALLERS) {
         let (log, confirmed) = (crew.log(node), confirmed.clone());

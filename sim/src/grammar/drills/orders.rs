@@ -12,6 +12,7 @@ use net_sdk::rt;
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
+use crate::grammar::replicas::chatter::CALLS;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -613,6 +614,7 @@ pub(super) fn flood(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     let (log, away, term) = (crew.log(2), crew.id(3), crew.status(2)?.term);
     let is_granted = crew.case([true, false]);
+    crew.world.note(2, CALLS, 3_000);
     crew.on(2, "error: a machine runs", async move {
         for log in vec![log; 3_000] {
             drop(rt::spawn(async move {

@@ -51,7 +51,7 @@ pub(super) fn folders(world: &World, nodes: u32) -> Vec<[Disk; 2]> {
 }
 
 /// The files with records: name and content.
-fn files(disk: &Disk) -> Vec<(String, Vec<u8>)> {
+pub(super) fn files(disk: &Disk) -> Vec<(String, Vec<u8>)> {
     let names = disk.names().into_iter().filter(|name| name.starts_with('0'));
     names.filter_map(|name| disk.content(&name).map(|bytes| (name, bytes))).collect()
 }
@@ -376,7 +376,7 @@ pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
                 world.fail(Some(node), "renewed: a copy that has lost nothing went on as a new one");
             }
             before = numbers;
-            if let Err(what) = remembers(&all) {
+            if let Err(what) = remembers(&all, false) {
                 world.fail(Some(node), what);
             }
             if let Some(name) = unsynced(&world.disk(node, path(disk) + "/snapshots"), is_named) {

@@ -79,8 +79,9 @@ fn drops_policy(before: &Members, after: &Members) -> bool {
     !is_same && after.policy.preferred != stays || after.policy.is_placed && !before.policy.is_placed
 }
 
-/// Whether each mark of a copy fits those before it, and its records. The last commit of a file may be torn.
-pub(super) fn remembers(files: &[(String, Vec<u8>)]) -> Verdict {
+/// Whether each mark of a copy fits those before it, and its records. The last commit of a file may be torn. If the log `may_recover`,
+/// it may have the list of a recovery, which is no step from the one before.
+pub(super) fn remembers(files: &[(String, Vec<u8>)], may_recover: bool) -> Verdict {
     let mut before: Option<Mark> = None;
     for (_, bytes) in files {
         let mut whole = commits(bytes);
@@ -94,10 +95,11 @@ pub(super) fn remembers(files: &[(String, Vec<u8>)]) -> Verdict {
             if let Some(at) = mark.listed.filter(|at| *at > mark.last.1 || commit.has_no_list(*at)) {
                 return Err(format!("marks: it goes by a list of members at {at}, where its log has none"));
             }
-            if mark.step > 1 {
+            let is_step = !may_recover || mark.members.list.len() > 1;
+            if is_step && mark.step > 1 {
                 return Err(format!("steps: one list of members changes {} votes", mark.step));
             }
-            if mark.drops_policy {
+            if is_step && mark.drops_policy {
                 return Err(
                     "aim: a change of the members forgets who is preferred, or that the voters were named"
                         .into(),

@@ -9,6 +9,7 @@ mod absence;
 mod acks;
 mod annex;
 mod archive;
+pub(super) mod chatter;
 mod commits;
 mod disks;
 mod errands;
@@ -94,6 +95,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     fleet.world().check(CreditReturned);
     fleet.world().check(Honest);
     promises::watch(fleet.world());
+    chatter::watch(fleet.world());
     fleet.world().make_disks_spiteful();
     let (its_work, its_truth) = (work.clone(), truth.clone());
     fleet.spawn_all(move |seat| ((), User::new(&its_work, &its_truth, seat).live()));

@@ -10,12 +10,14 @@ use net_proto::replica::{REACHED, Say};
 use net_proto::time::Duration;
 
 use super::commits::end;
-use super::disks::{is_named, last_vote};
+use super::disks::{files, is_named, last_vote};
+use super::kept::remembers;
 use super::marks::{ACKNOWLEDGED, VOTED};
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
 use crate::plain::{Head, is_direct, raft_heads};
+use crate::run::Failure;
 use crate::sometimes;
 use crate::world::{Disks, World};
 
@@ -26,6 +28,18 @@ const LOOK: Duration = ms(2);
 pub(in crate::grammar) fn watch(world: &mut World) {
     let (ballots, votes, owners, leaders, acks, homes, looks) = Default::default();
     world.check(Promises { disks: world.disks(), ballots, votes, owners, leaders, acks, homes, looks });
+}
+
+/// How a run has ended, unless the marks of a copy break a rule: that comes first, as a wait that fails much later would not name the cause.
+pub(in crate::grammar) fn audit(world: &World, ended: Result<(), Failure>) -> Result<(), Failure> {
+    for node in 0..world.len() as u32 {
+        let sound = world.disks().of(node, is_copy).into_iter().filter(|it| !it.is_altered());
+        if let Some(what) = sound.map(|disk| remembers(&files(&disk), true)).find_map(Result::err) {
+            let later = ended.err().map_or_else(String::new, |it| format!("; and then {}", it.what));
+            return Err(Failure { at: world.now(), node: Some(node), what: what + &later });
+        }
+    }
+    ended
 }
 
 /// Whether one is on disk is checked when it first leaves: a relay or a repetition may send it when the disk is long gone.

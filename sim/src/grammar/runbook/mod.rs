@@ -21,7 +21,7 @@ use net_proto::time::Duration;
 
 use crate::LinkConfig;
 use crate::check::Sim;
-use crate::grammar::replicas::promises;
+use crate::grammar::replicas::{chatter, promises};
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
 use crate::plan::{Kind, Plan, Swarm};
@@ -63,13 +63,15 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 pub fn features(seed: u64) -> Vec<String> {
     let (_, _, book) = draw(seed, DELAY);
     let uses = book.open().uses;
+    let has_jobs = uses.has_events && uses.voters >= 3 && !uses.has_archives;
     let flags = [
         ("near", uses.is_near),
         ("beside", uses.is_beside),
         ("archives", uses.has_archives),
         ("successor", uses.has_successor),
         ("stray", uses.has_stray),
-        ("jobs", uses.has_events && uses.voters >= 3 && !uses.has_archives),
+        ("jobs", has_jobs && !uses.trims),
+        ("jobs behind a snapshot", has_jobs && uses.trims),
     ];
     let flags = flags.into_iter().filter(|(_, has)| *has).map(|(name, _)| name.into());
     flags.chain([format!("{} voters", uses.voters), format!("ending {}", seed % 4)]).collect()
@@ -98,12 +100,14 @@ fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome)
     fleet.replay(&Plan::quiet(&plan.scenario, plan.seed, MACHINES, Duration::ZERO));
     fleet.world().check(book.clone());
     promises::watch(fleet.world());
+    chatter::watch(fleet.world());
     fleet.world().make_disks_spiteful();
     let theirs = book.clone();
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
     fleet.run_for(Duration::ZERO)?;
     let mut operator = Operator::new(fleet.into_world(), book.clone(), rng, link);
     let ended = work(&mut operator, plan);
+    let ended = promises::audit(&operator.world, ended);
     // Its node holds the book in turn.
     let desk = book.open().desk.take();
     drop(desk);
