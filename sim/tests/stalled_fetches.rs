@@ -1,5 +1,8 @@
 //! Snapshots of a replicated log that are offered, but do not come.
 
+use std::fs;
+use std::path::Path;
+
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::WhenFull;
 use net_sdk::rt;
@@ -85,4 +88,43 @@ fn a_leader_that_has_restarted_learns_from_a_learner_how_far_it_may_take_a_snaps
     assert!(status.full == [id(1)] && status.leader == Some(id(0)), "{status:?}");
     all.world.disk(0, SNAPSHOTS).resize(u64::MAX);
     all.append(3);
+}
+
+/// The folder has more pieces than a lane has questions. Its holder keeps to its limit by answering them late.
+#[test]
+fn a_folder_that_is_sent_slowly_holds_up_no_snapshot() {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("slow-folder-{}", std::process::id()));
+    let (from, to) = (dir.join("from"), dir.join("to"));
+    fs::create_dir_all(&from).expect("it makes a folder");
+    let words = (0..5_000_000_u64).map(|it| it.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(it as u32));
+    fs::write(from.join("film"), Vec::from_iter(words.flat_map(u64::to_le_bytes))).expect("it has room");
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let (log, mesh) = (all.log(0), all.node(0));
+    let (_fold, shared) = all.on(0, async move {
+        let fold = log.fold::<Count>().await.expect("there is a state");
+        for _ in 0..200 {
+            log.append(RECORD).expect("there is room").await.expect("it is committed");
+        }
+        (fold, mesh.share_folder(&from).limit(20_000).await.expect("it is shared"))
+    });
+    let (mesh, blob) = (all.node(1), shared.id());
+    let _fetch = all.begin(1, async move {
+        let peers = [mesh.connect(id(0)).await.expect("it is there")];
+        mesh.fetch_folder(blob, &peers, &to).await.is_ok()
+    });
+    // By then it asks for as many at a time as it may.
+    all.run_for(secs(900));
+    let since = all.world.now();
+    all.open([1], |log| log.existing().keep(KEEP));
+    let log = all.log(1);
+    let count =
+        all.on(1, async move { log.fold::<Count>().await.expect("it opens").read().await.map(|it| it.0) });
+    fs::remove_dir_all(&dir).expect("it was made");
+    assert_eq!(count.ok(), Some(200));
+    assert!(
+        all.world.now() - since < secs(2),
+        "no piece of the folder is waited for: {:?}",
+        all.world.now() - since
+    );
 }

@@ -257,6 +257,7 @@ bugs! {
     PatienceForgotten: "after each commit, leaders wait too little again for disks that are still slow",
     JamUncompared: "a leader counts its records as committed when a full voter gives it as many, though they are others",
     TermLags: "a disk says that records are committed, and lacks the term in which the copy has learnt that",
+    ShelfAwaited: "the disk of one log hangs, and the snapshots of all others wait for it",
     GapEchoes: "two copies that lag pass the gap of a lost one to and fro",
     WishesFlood: "a member says all its wishes at once, however many there are",
     WishesPileUp: "a member goes on saying its wishes to a leader that it does not hear",

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use net_proto::codec::Wire;
-use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
+use net_proto::exchange::{BlobId, Command, Exchange, List};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
@@ -354,12 +354,7 @@ impl Keeper {
                 (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
             let events = port.subscribe(EVENTS);
             let on = On { port: port.clone(), shelf: events.number() };
-            port.tell(Command::Share {
-                shelf: on.shelf,
-                blob: list.id(),
-                count: list.count(),
-                readers: Readers::Members,
-            });
+            port.tell(Command::ShareUrgently { shelf: on.shelf, blob: list.id(), count: list.count() });
             let task = rt::spawn(async move {
                 if store.give(&saved, &list, &port, &events).await {
                     _ = tells.try_send(News::Damaged(saved));

@@ -97,7 +97,8 @@ pub enum Command {
         items: Has,
     },
     /// As [`Command::Fetch`] without readers, of a blob that a replicated log waits for. Other fetches cannot take all places from these.
-    /// It fails with [`Failure::Full`] if one with other holders needs its place, while it is starved or nobody has answered for 30 s.
+    /// It fails with [`Failure::Full`] if one with other holders needs its place, while it is starved or nobody has answered for 30 s;
+    /// or if any does, while its shelf has stored nothing for as long.
     FetchUrgently {
         /// The shelf.
         shelf: u64,
@@ -105,6 +106,16 @@ pub enum Command {
         blob: BlobId,
         /// Who may have it.
         from: Vec<EntityId>,
+    },
+    /// As [`Command::Share`] with all members, for such a blob. Its pieces do not wait for those of others; and if its shelf reads none
+    /// for 30 s, who asks hears that it cannot.
+    ShareUrgently {
+        /// The shelf.
+        shelf: u64,
+        /// What it has.
+        blob: BlobId,
+        /// Its chunks.
+        count: u32,
     },
 }
 

@@ -43,7 +43,7 @@ pub(crate) use cut::cut_within;
 pub use cut::{MIN_CHUNK, cut};
 use fetch::{Fetch, HOLDERS, ITEMS};
 pub use list::{BlobId, ContentId, Has, List, MAX_CHUNK, MAX_CHUNKS};
-use serving::Serving;
+use serving::{Serving, Turn};
 pub use wire::Why;
 use wire::{Answer, Frame, Question};
 #[doc(hidden)]
@@ -57,21 +57,26 @@ pub const MAX_SHELVES: usize = 1 << 16;
 pub const MAX_FETCHES: usize = 16;
 /// So many more are left for [`Command::FetchUrgently`].
 const RESERVED: usize = 4;
-/// Such a fetch gives way to another one if nobody whom it asks has answered anything for so long.
+/// Such a fetch gives way to another one if nobody whom it asks has answered anything for so long, or its shelf has stored nothing. And an
+/// urgent shelf that has read nothing for so long holds up no others: who asks hears that it cannot.
 const MUTE: Duration = Duration::from_secs(30);
 /// Other nodes that are asked for a blob. Those above are not.
 pub const MAX_ASKED: usize = HOLDERS - 1;
 /// Events that all shelves together may have to answer.
-pub const MAX_UNANSWERED: usize = MAX_READS + AHEAD + (MAX_FETCHES + RESERVED) * ITEMS;
+pub const MAX_UNANSWERED: usize = 2 * MAX_READS + MAX_OVERDUE + (MAX_FETCHES + RESERVED) * (AHEAD + ITEMS);
 
 /// Bytes of items that are under way to this node. Beyond that each fetch may have one.
 const WINDOW: usize = 16 << 20;
 /// Questions on a lane that have no answer yet.
 const MAX_QUESTIONS: usize = 256;
-/// Pieces that shelves read for others,
+/// So many of them are left for urgent fetches: the holder may take its time with the others.
+const URGENT_QUESTIONS: usize = 64;
+/// Pieces that shelves read for others, or twice as many with urgent ones,
 const MAX_READS: usize = 256;
-/// and for one of them, or for this node's own fetches, ahead of what has left.
+/// and for one of them, or for a fetch of this node, ahead of what has left.
 const AHEAD: usize = 4;
+/// Pieces that shelves still read, and for which nobody waits any more.
+const MAX_OVERDUE: usize = 4 * MAX_READS;
 /// What a fetch holds beside its items: the list, how far each chunk is, and who has which.
 const EACH: usize = 3 << 20;
 
@@ -93,8 +98,10 @@ struct Shelf {
     count: Option<u32>,
     /// Later ones have higher numbers.
     order: u64,
-    /// It came with [`Command::FetchUrgently`].
+    /// It came with [`Command::FetchUrgently`] or [`Command::ShareUrgently`].
     is_urgent: bool,
+    /// How many items it has to store, and since when it has stored none of them.
+    storing: (usize, Instant),
 }
 
 /// For whom a shelf reads.
@@ -102,8 +109,8 @@ struct Shelf {
 enum Whose {
     /// A fetch of this node, under this number.
     Own(u64),
-    /// Somebody who asked on a lane, under this number.
-    Other(EntityId, Lane, u32),
+    /// Somebody who asked on a lane.
+    Other(Turn),
 }
 
 #[derive(Debug)]
@@ -111,6 +118,8 @@ struct Read {
     shelf: u64,
     whose: Whose,
     what: Question,
+    /// Since when its shelf has read nothing.
+    since: Instant,
 }
 
 /// The lane on which somebody is asked.
@@ -145,6 +154,8 @@ pub struct Exchange {
     serving: Serving,
     /// What shelves read.
     reads: BTreeMap<u64, Read>,
+    /// The shelves of reads that were given up. Those get no others before they have done these.
+    overdue: BTreeMap<u64, u64>,
     /// What is hashed, and for which shelf.
     hashing: BTreeMap<u64, (u64, Bytes)>,
     /// The last number of a shelf, a read or an item. None is used twice.
@@ -153,7 +164,7 @@ pub struct Exchange {
     last: u64,
     closing: Vec<(Lane, u16)>,
     events: VecDeque<Event>,
-    /// When something is to be asked that is not to be asked yet.
+    /// When something is to be asked that is not to be asked yet, or a read to be given up.
     due: Option<Instant>,
     /// Something happened since it was drained.
     stale: bool,
@@ -189,6 +200,7 @@ impl Exchange {
             asked: BTreeMap::new(),
             serving: Serving::new(),
             reads: BTreeMap::new(),
+            overdue: BTreeMap::new(),
             hashing: BTreeMap::new(),
             number: 0,
             last: 0,
@@ -205,10 +217,18 @@ impl Exchange {
         self.number
     }
 
-    /// Puts a shelf up. `false`: there are too many, or it is to fetch while the `most` do that.
-    fn add(&mut self, shelf: u64, blob: BlobId, readers: Readers, count: Option<u32>, most: usize) -> bool {
+    /// Puts a shelf up. `false`: there are too many, or it is to fetch while too many do that.
+    fn add(
+        &mut self,
+        shelf: u64,
+        blob: BlobId,
+        readers: Readers,
+        count: Option<u32>,
+        is_urgent: bool,
+    ) -> bool {
         self.remove(shelf);
-        let is = Shelf { blob, readers, count, order: self.number(), is_urgent: most > MAX_FETCHES };
+        let (order, most) = (self.number(), if is_urgent { MAX_FETCHES + RESERVED } else { MAX_FETCHES });
+        let is = Shelf { blob, readers, count, order, is_urgent, storing: (0, self.now) };
         let full = self.shelves.len() >= MAX_SHELVES || is.count.is_none() && self.fetches.len() >= most;
         if full {
             self.events.push_back(Event::Now { shelf, state: State::Failed(Failure::Full) });
@@ -219,8 +239,21 @@ impl Exchange {
         !full
     }
 
-    fn begin_fetch(&mut self, shelf: u64, blob: BlobId, readers: Readers, from: &[EntityId], most: usize) {
-        if self.add(shelf, blob, readers, None, most) {
+    fn share(&mut self, shelf: u64, blob: BlobId, count: u32, readers: Readers, is_urgent: bool) {
+        if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS)), is_urgent) {
+            self.events.push_back(Event::Now { shelf, state: State::Whole });
+        }
+    }
+
+    fn begin_fetch(
+        &mut self,
+        shelf: u64,
+        blob: BlobId,
+        readers: Readers,
+        from: &[EntityId],
+        is_urgent: bool,
+    ) {
+        if self.add(shelf, blob, readers, None, is_urgent) {
             self.fetches.insert(shelf, Fetch::new(shelf, self.me, blob));
             self.ask_also(shelf, from);
         }
@@ -235,11 +268,14 @@ impl Exchange {
         if self.fetches.len() < MAX_FETCHES + RESERVED {
             return;
         }
-        let is_urgent = |shelf: &u64| self.shelves.get(shelf).is_some_and(|it| it.is_urgent);
         let idle = self.fetches.iter().find(|(shelf, it)| {
+            let Some(Shelf { is_urgent: true, storing: (count, since), .. }) = self.shelves.get(shelf) else {
+                return false;
+            };
+            let hangs = *count > 0 && *since + MUTE <= self.now && !planted!(ShelfAwaited);
             let is_idle = it.state == State::Starved || !it.holders().any(answers);
             // With the same holders they would only take turns.
-            is_urgent(shelf) && is_idle && from.iter().any(|who| answers(who) && !it.asks(who))
+            hangs || is_idle && from.iter().any(|who| answers(who) && !it.asks(who))
         });
         if let Some((&shelf, _)) = idle {
             self.remove(shelf);
@@ -251,10 +287,11 @@ impl Exchange {
         let Some(Shelf { blob, order, .. }) = self.shelves.remove(&shelf) else { return };
         self.blobs.remove(&(blob, order));
         self.fetches.remove(&shelf);
+        self.overdue.retain(|_, of| *of != shelf);
         let serving = &mut self.serving;
         self.reads.retain(|_, read| {
-            if let (true, Whose::Other(who, lane, n)) = (read.shelf == shelf, read.whose) {
-                serving.read(&who, lane, n, Answer::Lack(Why::NotHere));
+            if let (true, Whose::Other(turn)) = (read.shelf == shelf, read.whose) {
+                serving.read(turn, Answer::Lack(Why::NotHere));
             }
             read.shelf != shelf
         });
@@ -312,7 +349,9 @@ impl Exchange {
 
     /// A shelf has read, or cannot.
     fn read(&mut self, ticket: u64, bytes: Option<Bytes>) {
-        let Some(Read { shelf, whose, what }) = self.reads.remove(&ticket) else { return };
+        self.overdue.remove(&ticket);
+        let Some(Read { shelf, whose, what, .. }) = self.reads.remove(&ticket) else { return };
+        self.reads.values_mut().filter(|it| it.shelf == shelf).for_each(|it| it.since = self.now);
         let bytes = bytes.filter(|bytes| (1..=wanted(what)).contains(&bytes.len()));
         match whose {
             Whose::Own(id) => {
@@ -322,9 +361,29 @@ impl Exchange {
                     fetch.answered(self.now, &self.me, id, what, answer);
                 }
             }
-            Whose::Other(who, lane, n) => {
+            Whose::Other(turn) => {
                 let answer = bytes.map_or(Answer::Lack(Why::Unreadable), Answer::Give);
-                self.serving.read(&who, lane, n, answer);
+                self.serving.read(turn, answer);
+            }
+        }
+    }
+
+    /// The reads for others that can be given up, each with the time for that. Those that are not urgent may be slow on purpose.
+    fn deadlines(&self) -> impl Iterator<Item = (u64, Instant)> {
+        let has_room = self.overdue.len() < MAX_OVERDUE && !planted!(ShelfAwaited);
+        let others = self
+            .reads
+            .iter()
+            .filter(move |(_, it)| has_room && matches!(it.whose, Whose::Other(turn) if turn.is_urgent));
+        others.map(|(ticket, it)| (*ticket, it.since + MUTE))
+    }
+
+    /// Few pieces are read for a peer at a time, so those of a disk that hangs would keep it from all other urgent blobs.
+    fn give_up_reads(&mut self) {
+        while let Some((ticket, _)) = { self.deadlines().find(|(_, due)| *due <= self.now) } {
+            if let Some(Read { shelf, whose: Whose::Other(turn), .. }) = self.reads.remove(&ticket) {
+                self.overdue.insert(ticket, shelf);
+                self.serving.read(turn, Answer::Lack(Why::Unreadable));
             }
         }
     }
@@ -333,8 +392,18 @@ impl Exchange {
     fn want(&mut self, shelf: u64, whose: Whose, what: Question) {
         let Question::Want { item, offset, len } = what else { return };
         let ticket = self.number();
-        self.reads.insert(ticket, Read { shelf, whose, what });
+        self.reads.insert(ticket, Read { shelf, whose, what, since: self.now });
         self.events.push_back(Event::Wanted { shelf, ticket, item, offset, len });
+    }
+
+    fn is_urgent(&self, shelf: &u64) -> bool {
+        self.shelves.get(shelf).is_some_and(|it| it.is_urgent)
+    }
+
+    /// Somebody asks; `false`: more than is allowed.
+    fn is_asked(&mut self, lane: Lane, question @ (_, blob, _): (u32, BlobId, Question)) -> bool {
+        let is_urgent = self.blobs.range((blob, 0)..=(blob, u64::MAX)).any(|(_, it)| self.is_urgent(it));
+        self.serving.asked(lane, question, is_urgent)
     }
 
     /// The next question to somebody, and for which shelf.
@@ -348,6 +417,12 @@ impl Exchange {
         let mut shelves: Vec<u64> = self.fetches.keys().copied().collect();
         let next = shelves.partition_point(|shelf| *shelf <= self.last);
         shelves.rotate_left(next);
+        // Each reads for itself, so one whose disk hangs holds up no other.
+        let is_own = |read: &&Read| matches!(read.whose, Whose::Own(_));
+        let own = |shelf: &u64| self.reads.values().filter(is_own).filter(|it| it.shelf == *shelf).count();
+        shelves.retain(|shelf| *who != self.me || own(shelf) < AHEAD);
+        let has_room = line.open.len() + URGENT_QUESTIONS < MAX_QUESTIONS;
+        shelves.retain(|shelf| has_room || self.is_urgent(shelf));
         shelves.into_iter().find_map(|shelf| {
             let fetch = self.fetches.get_mut(&shelf)?;
             let room = if fetch.held() == 0 { MAX_CHUNK } else { room };
@@ -358,12 +433,7 @@ impl Exchange {
     /// Asks somebody the next question; `false`: there is none now, or no room for it.
     fn ask(&mut self, fx: &mut dyn Effects, who: &EntityId) -> bool {
         let here = *who == self.me;
-        let own = |read: &&Read| matches!(read.whose, Whose::Own(_));
-        let is_busy = match self.lines.get(who) {
-            _ if here => self.reads.values().filter(own).count() >= AHEAD,
-            line => line.is_none_or(|line| line.open.len() >= MAX_QUESTIONS),
-        };
-        if is_busy || fx.is_spent() {
+        if self.lines.get(who).is_none_or(|line| line.open.len() >= MAX_QUESTIONS) || fx.is_spent() {
             return false;
         }
         let Some((shelf, what)) = self.question(who) else { return false };
@@ -404,7 +474,8 @@ impl Exchange {
     }
 
     /// Answers a question, or has a shelf do so.
-    fn serve(&mut self, fx: &dyn Effects, lane: Lane, (n, blob, what): (u32, BlobId, Question)) {
+    fn serve(&mut self, fx: &dyn Effects, (turn, blob, what): (Turn, BlobId, Question)) {
+        let Turn { lane, n, .. } = turn;
         let answer = match (self.find(fx, lane, blob), what) {
             (Err(why), _) => Answer::Lack(why),
             (Ok(shelf), Question::Ask) => match self.has(shelf) {
@@ -414,9 +485,12 @@ impl Exchange {
                 }
                 Some(has) => Answer::Have(has),
             },
+            (Ok(shelf), Question::Want { .. }) if self.overdue.values().any(|it| *it == shelf) => {
+                Answer::Lack(Why::Unreadable)
+            }
             (Ok(shelf), Question::Want { item, offset, len }) if self.gives(shelf, item) => {
-                let Some((who, len)) = self.serving.reads(fx, lane, len) else { return };
-                return self.want(shelf, Whose::Other(who, lane, n), Question::Want { item, offset, len });
+                let len = self.serving.reads(fx, turn, len);
+                return self.want(shelf, Whose::Other(turn), Question::Want { item, offset, len });
             }
             (Ok(_), Question::Want { .. }) => Answer::Lack(Why::NotHere),
         };
@@ -459,8 +533,12 @@ impl Exchange {
 
     /// Tells how fetches stand, and ends those that are over.
     fn settle(&mut self) {
-        for fetch in self.fetches.values_mut() {
+        for (shelf, fetch) in &mut self.fetches {
             fetch.settle(self.now);
+            if let Some(Shelf { storing: (count, since), .. }) = self.shelves.get_mut(shelf) {
+                *since = if *count == 0 { self.now } else { *since };
+                *count += fetch.events.iter().filter(|it| matches!(it, Event::Came { .. })).count();
+            }
             self.events.append(&mut fetch.events);
         }
         let over: Vec<u64> =
@@ -482,7 +560,8 @@ impl Exchange {
             }
             needed
         });
-        self.due = self.fetches.values().filter_map(|fetch| fetch.next_due(self.now)).min();
+        let questions = self.fetches.values().filter_map(|fetch| fetch.next_due(self.now));
+        self.due = questions.chain(self.deadlines().map(|(_, due)| due)).min();
     }
 }
 
@@ -518,7 +597,7 @@ impl Plane for Exchange {
             In::Msg(_, lane, _, message) => {
                 let sound = match (self.asked.get(&lane).copied(), Frame::decode(message)) {
                     (Some(who), Ok(Frame::Answer(n, answer))) => self.answered(&who, n, answer),
-                    (None, Ok(Frame::Question(n, blob, what))) => self.serving.asked(lane, (n, blob, what)),
+                    (None, Ok(Frame::Question(n, blob, what))) => self.is_asked(lane, (n, blob, what)),
                     // It came before the other side knew that the lane is closed.
                     (None, _) if !self.serving.has(lane) => true,
                     _ => false,
@@ -555,17 +634,16 @@ impl Plane for Exchange {
     fn command(&mut self, now: Instant, command: Command) {
         (self.now, self.stale) = (now, true);
         match command {
-            Command::Share { shelf, blob, count, readers } => {
-                if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS)), 0) {
-                    self.events.push_back(Event::Now { shelf, state: State::Whole });
-                }
+            Command::Share { shelf, blob, count, readers } => self.share(shelf, blob, count, readers, false),
+            Command::ShareUrgently { shelf, blob, count } => {
+                self.share(shelf, blob, count, Readers::Members, true)
             }
             Command::Fetch { shelf, blob, readers, from } => {
-                self.begin_fetch(shelf, blob, readers, &from, MAX_FETCHES)
+                self.begin_fetch(shelf, blob, readers, &from, false)
             }
             Command::FetchUrgently { shelf, blob, from } => {
                 self.make_way(&from);
-                self.begin_fetch(shelf, blob, Readers::Nobody, &from, MAX_FETCHES + RESERVED);
+                self.begin_fetch(shelf, blob, Readers::Nobody, &from, true);
             }
             Command::There { shelf, there } => {
                 if let Some(fetch) = self.fetches.get_mut(&shelf) {
@@ -582,6 +660,9 @@ impl Plane for Exchange {
             Command::Stored { shelf, item, ok } => {
                 if let Some(fetch) = self.fetches.get_mut(&shelf) {
                     fetch.stored(item, ok);
+                }
+                if let Some(Shelf { storing, .. }) = self.shelves.get_mut(&shelf) {
+                    *storing = (storing.0.saturating_sub(1), now);
                 }
             }
             Command::Drop { shelf } => self.remove(shelf),
@@ -602,9 +683,10 @@ impl Plane for Exchange {
         for who in self.lines.keys().copied().collect::<Vec<_>>() {
             while self.ask(fx, &who) {}
         }
+        self.give_up_reads();
         for lane in self.serving.lanes() {
-            while let Some(question) = self.serving.next(fx, lane, self.reads.len() < MAX_READS) {
-                self.serve(fx, lane, question);
+            while let Some(question) = self.serving.next(fx, lane, self.reads.len()) {
+                self.serve(fx, question);
             }
         }
         self.settle();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::api::Readers;
 use super::list::BlobId;
 use super::wire::{AROUND, Answer, Frame, PIECE, Question, Why};
-use super::{AHEAD, FULL, MAX_QUESTIONS, OVER, put};
+use super::{AHEAD, FULL, MAX_QUESTIONS, MAX_READS, OVER, put};
 use crate::authority::{Pass, Right};
 use crate::identity::EntityId;
 use crate::lane::{Effects, Lane};
@@ -18,23 +18,39 @@ use crate::session::Peer;
 /// Peers that are served at a time.
 const ASKERS: usize = 64;
 
+/// A question that is being answered.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    who: EntityId,
+    pub lane: Lane,
+    pub n: u32,
+    pub is_urgent: bool,
+}
+
 /// Somebody who asks on a lane of his.
 #[derive(Debug)]
 struct Asker {
     who: EntityId,
     peer: Peer,
-    waiting: VecDeque<(u32, BlobId, Question)>,
+    /// His questions, and apart those about urgent blobs.
+    waiting: [VecDeque<(u32, BlobId, Question)>; 2],
     ready: VecDeque<Frame<Bytes>>,
     /// A name that he may read.
     pass: Option<(String, Pass)>,
+}
+
+impl Asker {
+    fn unanswered(&self) -> usize {
+        self.waiting.iter().map(VecDeque::len).sum::<usize>() + self.ready.len()
+    }
 }
 
 /// Everybody who asks.
 #[derive(Debug)]
 pub(super) struct Serving {
     askers: BTreeMap<Lane, Asker>,
-    /// Pieces that shelves read for somebody, those for lanes that are over among them: so new lanes bring him no more.
-    reading: BTreeMap<EntityId, usize>,
+    /// Pieces that shelves read for somebody, those for lanes that are over among them: so new lanes bring him no more. Urgent ones count apart.
+    reading: BTreeMap<EntityId, [usize; 2]>,
     /// Who had something last: the others go first.
     last: Option<Lane>,
 }
@@ -49,14 +65,12 @@ impl Serving {
     pub fn opened(&mut self, lane: Lane, peer: Peer, who: EntityId) -> Option<(Lane, u16)> {
         let mut old = self.askers.iter().find(|(_, asker)| asker.peer == peer).map(|(lane, _)| (*lane, OVER));
         if old.is_none() && self.askers.len() >= ASKERS {
-            let is_idle = |asker: &Asker| {
-                asker.waiting.is_empty() && asker.ready.is_empty() && !self.reading.contains_key(&asker.who)
-            };
+            let is_idle = |asker: &Asker| asker.unanswered() == 0 && !self.reading.contains_key(&asker.who);
             let idle = self.askers.iter().find(|(_, asker)| is_idle(asker));
             let Some((idle, _)) = idle else { return Some((lane, FULL)) };
             old = Some((*idle, FULL));
         }
-        let (waiting, ready) = (VecDeque::new(), VecDeque::new());
+        let (waiting, ready) = Default::default();
         self.askers.insert(lane, Asker { who, peer, waiting, ready, pass: None });
         if let Some((old, _)) = &old {
             self.askers.remove(old);
@@ -77,21 +91,21 @@ impl Serving {
     }
 
     /// A question came. `false`: there are more than are allowed.
-    pub fn asked(&mut self, lane: Lane, question: (u32, BlobId, Question)) -> bool {
+    pub fn asked(&mut self, lane: Lane, question: (u32, BlobId, Question), is_urgent: bool) -> bool {
         let Some(asker) = self.askers.get_mut(&lane) else { return true };
-        let fits = asker.waiting.len() + asker.ready.len() < MAX_QUESTIONS;
+        let fits = asker.unanswered() < MAX_QUESTIONS;
         if fits {
-            asker.waiting.push_back(question);
+            asker.waiting[usize::from(is_urgent)].push_back(question);
         }
         fits
     }
 
     /// A shelf has read for somebody, or cannot.
-    pub fn read(&mut self, who: &EntityId, lane: Lane, n: u32, answer: Answer<Bytes>) {
-        if let Some(reading) = self.reading.get_mut(who) {
-            *reading -= 1;
-            if *reading == 0 {
-                self.reading.remove(who);
+    pub fn read(&mut self, Turn { who, lane, n, is_urgent }: Turn, answer: Answer<Bytes>) {
+        if let Some(reading) = self.reading.get_mut(&who) {
+            reading[usize::from(is_urgent)] -= 1;
+            if *reading == [0, 0] {
+                self.reading.remove(&who);
             }
         }
         self.answer(lane, n, answer);
@@ -105,9 +119,14 @@ impl Serving {
         lanes
     }
 
-    /// Sends what is ready on a lane, and gives the next question, if shelves may read for it. `None`: there is none, or no
-    /// room.
-    pub fn next(&mut self, fx: &mut dyn Effects, lane: Lane, reads: bool) -> Option<(u32, BlobId, Question)> {
+    /// Sends what is ready on a lane, and gives the next question, if shelves may read for it beside so many `reads`. `None`: there is
+    /// none, or no room.
+    pub fn next(
+        &mut self,
+        fx: &mut dyn Effects,
+        lane: Lane,
+        reads: usize,
+    ) -> Option<(Turn, BlobId, Question)> {
         let asker = self.askers.get_mut(&lane)?;
         while let Some(frame) = asker.ready.front() {
             if !put(fx, lane, frame) {
@@ -117,7 +136,11 @@ impl Serving {
             self.last = Some(lane);
         }
         let reading = self.reading.get(&asker.who).copied().unwrap_or_default();
-        if reads && reading < AHEAD { asker.waiting.pop_front() } else { None }
+        [(true, 2 * MAX_READS), (false, MAX_READS)].into_iter().find_map(|(is_urgent, most)| {
+            let has_room = reads < most && reading[usize::from(is_urgent)] < AHEAD;
+            let (n, blob, what) = has_room.then(|| asker.waiting[usize::from(is_urgent)].pop_front())??;
+            Some((Turn { who: asker.who, lane, n, is_urgent }, blob, what))
+        })
     }
 
     /// Whether who asks on a lane is among the readers.
@@ -144,17 +167,16 @@ impl Serving {
         }
     }
 
-    /// A shelf reads for this lane. Answers for whom, and how much: whoever takes no longer message gets less than he wants.
-    pub fn reads(&mut self, fx: &dyn Effects, lane: Lane, len: u32) -> Option<(EntityId, u32)> {
-        let who = self.askers.get(&lane)?.who;
-        *self.reading.entry(who).or_default() += 1;
-        let most = fx.largest(lane).map_or(len as usize, |most| most.saturating_sub(AROUND));
-        Some((who, (most.max(1) as u32).min(len)))
+    /// A shelf reads for this question. Answers how much: whoever takes no longer message gets less than he wants.
+    pub fn reads(&mut self, fx: &dyn Effects, turn: Turn, len: u32) -> u32 {
+        self.reading.entry(turn.who).or_default()[usize::from(turn.is_urgent)] += 1;
+        let most = fx.largest(turn.lane).map_or(len as usize, |most| most.saturating_sub(AROUND));
+        (most.max(1) as u32).min(len)
     }
 
     /// Most bytes that present peers may make it hold.
     pub fn ceiling(&self) -> u64 {
-        let each = AHEAD * PIECE as usize + MAX_QUESTIONS * size_of::<(u32, BlobId, Question)>();
+        let each = 2 * AHEAD * PIECE as usize + MAX_QUESTIONS * size_of::<(u32, BlobId, Question)>();
         (self.askers.len() * (each + size_of::<(Lane, Asker)>())) as u64
     }
 }

@@ -575,6 +575,64 @@ fn who_opens_lane_after_lane_has_no_more_read_for_him() {
 }
 
 #[test]
+fn an_urgent_shelf_that_reads_nothing_holds_up_no_other_and_is_asked_again_when_it_has_caught_up() {
+    let mut node = Asked::new(HEAD);
+    let tickets = |node: &mut Asked| {
+        let events = core::iter::from_fn(|| node.exchange.poll_event());
+        Vec::from_iter(events.filter_map(|it| match it {
+            Event::Wanted { shelf, ticket, .. } => Some((shelf, ticket)),
+            _ => None,
+        }))
+    };
+    let reads = |node: &mut Asked, now, ticket| {
+        node.exchange.command(now, Command::Read { ticket, bytes: Some(vec![5u8].into()) });
+        node.exchange.drain(&mut node.fx);
+    };
+    let (sick, well) = (node.blob, BlobId([8; 32]));
+    for (shelf, blob) in [(1, sick), (2, well)] {
+        node.exchange.command(Instant::ZERO, Command::ShareUrgently { shelf, blob, count: 3 });
+    }
+    (0..6).for_each(|n| node.is_asked(n, want(1, 1)));
+    node.blob = well;
+    node.is_asked(6, want(1, 1));
+    let mut late = tickets(&mut node);
+    // One that is only slow has its time anew.
+    let slow = Instant::ZERO + MUTE / 2;
+    reads(&mut node, slow, late.remove(0).1);
+    late.extend(tickets(&mut node));
+    assert_eq!(node.exchange.poll_timeout(), Some((slow + MUTE, Reason::Plane)));
+    node.exchange.handle_timeout(slow + MUTE);
+    node.exchange.drain(&mut node.fx);
+    for n in 1..6 {
+        assert_eq!(
+            Frame::decode(&node.fx.sent[n as usize]),
+            Ok(Frame::Answer(n, Answer::Lack(Why::Unreadable)))
+        );
+    }
+    assert!(matches!(tickets(&mut node)[..], [(2, _)]));
+    late.into_iter().for_each(|(_, ticket)| reads(&mut node, slow + MUTE, ticket));
+    assert_eq!(node.fx.sent.len(), 6, "no question has two answers");
+    node.blob = sick;
+    node.is_asked(7, want(1, 1));
+    assert!(matches!(tickets(&mut node)[..], [(1, _)]));
+}
+
+#[test]
+fn a_shelf_that_is_not_urgent_takes_its_time_and_holds_up_none_that_is() {
+    let mut node = Asked::new(HEAD);
+    (0..2 * AHEAD as u32).for_each(|n| node.is_asked(n, want(1, 1)));
+    node.blob = BlobId([8; 32]);
+    node.exchange.command(Instant::ZERO, Command::ShareUrgently { shelf: 2, blob: node.blob, count: 3 });
+    node.exchange.events.clear();
+    node.is_asked(100, want(1, 1));
+    assert!(matches!(node.exchange.poll_event(), Some(Event::Wanted { shelf: 2, .. })));
+    node.exchange.handle_timeout(Instant::ZERO + 10 * MUTE);
+    node.exchange.drain(&mut node.fx);
+    let sent = Vec::from_iter(node.fx.sent.iter().map(|it| Frame::decode(it)));
+    assert_eq!(sent, [Ok(Frame::Answer(100, Answer::Lack(Why::Unreadable)))]);
+}
+
+#[test]
 fn who_asks_nothing_gives_way_to_who_does() {
     let mut node = Asked::new(HEAD);
     for n in 2..=65 {
@@ -584,6 +642,34 @@ fn who_asks_nothing_gives_way_to_who_does() {
     }
     node.exchange.drain(&mut node.fx);
     assert_eq!(node.fx.closed, [(node.lane, FULL)]);
+}
+
+#[test]
+fn a_fetch_whose_shelf_does_not_read_what_it_has_holds_up_no_other() {
+    let (mut exchange, mut fx) = (Exchange::new(id(0)), Lanes::default());
+    let (peer, lane) = (forge::peer(1, 1), forge::lane(99, 0, KIND));
+    exchange.handle(Instant::ZERO, In::Up(peer, id(1), LIFE));
+    for shelf in 1..=2 {
+        let mut list = List::new();
+        assert!(list.push([shelf as u8; 32], MAX_CHUNK as u32));
+        let (blob, from) = (list.id(), [id(1)].into());
+        exchange.command(Instant::ZERO, Command::Fetch { shelf, blob, readers: Readers::Nobody, from });
+        for answer in [Answer::Have(Has::all(1)), Answer::Give(list.to_vec())] {
+            exchange.drain(&mut fx);
+            let frame = Frame::Answer(fx.sent.len() as u32 - 1, answer);
+            let mut message = vec![0; frame.size()];
+            assert!(frame.encode(&mut Writer::new(&mut message)).is_ok());
+            exchange.handle(Instant::ZERO, In::Msg(peer, lane, 0, &message));
+        }
+        exchange.drain(&mut fx);
+        let (ticket, job) = fx.jobs.pop().expect("the list is hashed");
+        exchange.handle(Instant::ZERO, In::Job(ticket, job.run()));
+        exchange.command(Instant::ZERO, Command::There { shelf, there: Has::all(1) });
+        exchange.command(Instant::ZERO, Command::Stored { shelf, item: 0, ok: true });
+        exchange.drain(&mut fx);
+        let reads = exchange.events.drain(..).filter(|it| matches!(it, Event::Wanted { .. }));
+        assert_eq!(reads.count(), AHEAD, "shelf {shelf}");
+    }
 }
 
 /// Of many who may have a blob one is connected.
