@@ -139,6 +139,7 @@ impl Node {
             self.copy.handle_link(self.now, node, Link::Up(link));
             self.hear(node, &Message::Hello(Stand::Keeps(LOG)));
             self.hear(node, &Message::Upkeep(Upkeep::Holds(Room::Enough, Vec::new(), Vec::new())));
+            self.hear(node, &Message::Noted(true));
         }
         self.copy.handle_saved(self.now, Vec::new(), 0);
         self.run();

@@ -337,3 +337,17 @@ fn a_recruit_that_forgets_its_order_just_as_the_log_is_founded_is_asked_again() 
         until(&mut all, &count, Health::Healthy);
     }
 }
+
+#[test]
+fn a_lost_vote_goes_to_the_spare_that_can_read_its_snapshots() {
+    for unable in [3, 4] {
+        let mut all = Machines::new(&[""; 5]);
+        let [count, _, _] = &spawn(&mut all, [0, 1, 2], 3);
+        all.world.disk(unable, "node/net-logs/count/snapshots").worsen(0, &DiskFault::Errors(1_000_000));
+        let _spares = spawn(&mut all, [3, 4], 3);
+        all.run_for(secs(10));
+        all.crash(2);
+        until(&mut all, count, Health::Degraded(1));
+        until(&mut all, count, Health::Healthy);
+    }
+}

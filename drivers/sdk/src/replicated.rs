@@ -25,13 +25,13 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
-use net_proto::replica::{Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
+use net_proto::replica::{Keeping, MAX_VOTERS, MemberStatus, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating, Wishing};
 
 use crate::log::settings::Settings;
-use crate::log::shelf::{Ask, Shelf};
+use crate::log::shelf::Ask;
 use crate::log::{AppendName, Log, Record, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
@@ -693,7 +693,7 @@ impl ReplicatedLog {
     }
 
     /// From now on these 1 to 7 nodes are to vote, and no others. Each gets the records up to now before it does, so it has to have the log
-    /// open. Those who voted before go on as members without a vote. The log can be used meanwhile. From then on it
+    /// open, and to note which folds there are; a majority of the present voters has to [say that](Status::undeclared) first. Those who voted before go on as members without a vote. The log can be used meanwhile. From then on it
     /// does not choose its voters itself.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet or has lost its copy, and for a majority of them all; one that
@@ -702,7 +702,8 @@ impl ReplicatedLog {
     /// If the future is dropped, the change may go on, but it undoes no later one. Like [`Self::elect`] and [`Self::prefer`], it waits while other
     /// members give orders more often than once in this one's round trip to the leader.
     ///
-    /// In a log with folds it then waits until this node hears a majority of them that is not [without a snapshot](Status::without_snapshot).
+    /// It then waits until each member that this node hears [has said](Status::undeclared) which folds it has; and in a log with folds, until
+    /// it hears a majority of these voters that is not [without a snapshot](Status::without_snapshot).
     /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone. It fails as well while
     /// [only a member without a vote](Status::sole_archives) has old records which a voter was to keep. In a log that has trimmed, or at a
     /// member without a vote, it waits up to 3 s to hear that from those that are away.
@@ -739,29 +740,29 @@ impl ReplicatedLog {
         }
     }
 
-    /// Waits until a majority of the voters in this status is known to have the snapshots that it needs. One that is not heard may lack any.
+    /// Waits until a majority of the voters in this status is known to have each fold. One that is not heard may lack any, and a member that
+    /// has not said what it holds may have any.
     async fn until_fetched(&self, before: &Status) -> Result<(), LogError> {
-        let may_lack = |now: &Status| !now.folds.is_empty() || !now.without_snapshot.is_empty();
-        // Without word from a majority its status names no fold.
-        let holds_any = self.shelf().is_some_and(Shelf::holds_any);
-        if !holds_any && !may_lack(before) && !may_lack(&self.status())
-            || net_proto::planted!(SnapshotUnawaited)
-        {
-            return Ok(());
-        }
+        let knows_all = |now: &Status| now.undeclared.is_empty() || net_proto::planted!(FolderUnread);
         let is_enough = |now: &Status| {
-            let whole = now
-                .members
-                .iter()
-                .filter(|it| it.is_heard && !it.has_lost_vote && !now.without_snapshot.contains(&it.node));
-            2 * whole.filter(|it| before.voters().any(|node| node == it.node)).count()
-                > before.voters().count()
+            let has_folds = now.may_have_folds || !now.folds.is_empty();
+            let is_whole = |it: &&MemberStatus| {
+                it.is_heard && !it.has_lost_vote && !now.without_snapshot.contains(&it.node)
+            };
+            let whole = now.members.iter().filter(is_whole);
+            let count = whole.filter(|it| before.voters().any(|node| node == it.node)).count();
+            knows_all(now) && (!has_folds || 2 * count > before.voters().count())
+                || net_proto::planted!(SnapshotUnawaited)
         };
         if let Ok(status) = rt::first(self.group.until(is_enough), pause(&self.mesh, FETCH)).await {
             return status.map(drop);
         }
-        let why = "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them, or forget folds that are over";
-        Err(LogError::Members(why.into()))
+        Err(LogError::Members(match self.status().undeclared.first() {
+            Some(node) => format!(
+                "these vote now, but {node} has not read its folder `snapshots`, and may have a state that they lack: mend that and call again, or stop it if the log has none"
+            ),
+            None => "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them, or forget folds that are over".into(),
+        }))
     }
 
     /// Fails if the voters lack records that would go with a former one.

@@ -308,12 +308,13 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
         let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
         let (is_full, stall) = (own.is_some_and(|own| own.is_full), own.and_then(Status::stall));
         let (aside, lacks_snapshot) = (own.map(|own| own.aside), status.without_snapshot.contains(&node));
-        let is_sole_archive = status.sole_archives.contains(&node);
+        let (is_sole_archive, is_unnoted) =
+            (status.sole_archives.contains(&node), status.unnoted.contains(&node));
         members.push(json!({
             "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
             "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
             "stall": stall.map(|why| why.to_string()), "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
-            "lacks_snapshot": lacks_snapshot, "sole_archive": is_sole_archive,
+            "lacks_snapshot": lacks_snapshot, "sole_archive": is_sole_archive, "unnoted": is_unnoted,
         }));
         let mut says = vec![match (lag, time, own) {
             (Some(0), Some(_), _) => "up to date".into(),
@@ -329,6 +330,7 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
         }];
         says.extend(has_lost_vote.then(|| "has lost its vote".into()));
         says.extend(lacks_snapshot.then(|| "lacks a snapshot".into()));
+        says.extend(is_unnoted.then(|| "has yet to read or write its folder `snapshots`".into()));
         says.extend(is_sole_archive.then(|| "has records that no voter has".into()));
         says.extend(own.is_none().then(|| "does not answer".into()));
         // That nobody has a leader is said once.

@@ -274,11 +274,6 @@ impl Shelf {
         self.is_whole(name) && self.group.lends()
     }
 
-    /// Whether this copy holds a snapshot of any fold.
-    pub fn holds_any(&self) -> bool {
-        !self.whole.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-    }
-
     fn is_whole(&self, name: &str) -> bool {
         self.covers(name) > 0
     }

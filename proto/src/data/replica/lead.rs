@@ -27,6 +27,8 @@ pub(super) struct Lead {
     pub reads: Reads,
     /// The copy without which it has last [tried](Replica::untried) the other voters, for as long as that is gone.
     pub tried: Option<u64>,
+    /// Its own copy may not know all folds, and so is none on which the next voters could [rely](Lead::relies_on).
+    pub is_blank: bool,
 }
 
 impl Lead {
@@ -531,7 +533,11 @@ impl Replica {
         // Others commit without the leader's disk, which may hang.
         let has_list = self.durable >= self.listed() || planted!(OwnDiskTrusted);
         let is_there = |node: &EntityId| {
-            if *node == self.me { has_list } else { self.hears(node) && has_caught_up(node) }
+            if *node == self.me {
+                has_list && !self.lead.is_blank
+            } else {
+                self.hears(node) && has_caught_up(node)
+            }
         };
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node) && list.len() < MAX_LISTED);

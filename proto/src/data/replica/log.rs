@@ -140,6 +140,9 @@ struct Other {
     /// Whether it lacks a snapshot, and its gap; and what it was told of this copy.
     lacks: (bool, u64),
     told_lacks: (bool, u64),
+    /// Whether it leads, and its snapshots name all folds; and what it was told of this copy.
+    has_noted: bool,
+    told_noted: bool,
     /// The positions of its records, if it keeps everything.
     extent: Extent,
     /// The folds that it has open.
@@ -333,6 +336,8 @@ impl Replicated {
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
             status.is_outnumbered = self.is_outnumbered(replica);
             status.without_snapshot = self.without_snapshot();
+            [status.undeclared, status.unnoted] = self.unaware(replica);
+            status.may_have_folds = self.trimming.snapshots.has_any() || !self.knows_folds(replica);
             status.sole_archives = self.sole_archives(replica);
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
@@ -679,6 +684,7 @@ impl Replicated {
                 other.lacks = (lacks, gap);
                 self.trimming.snapshots.hear_gap(from, gap);
             }
+            Message::Noted(has_all) => other.has_noted = has_all,
             Message::Grants(count) => other.standing.heard_grants = count,
             Message::Archive(ranges) => other.extent = Extent(ranges),
             _ if !other.is_up => {}

@@ -41,6 +41,7 @@ const ARCHIVE: u8 = 27;
 const COPY: u8 = 28;
 const GRANTED: u8 = 33;
 const GRANTS: u8 = 34;
+const NOTED: u8 = 35;
 
 /// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it is [granted](Message::Granted).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +98,8 @@ pub enum Message {
     /// Whether the sender needs a snapshot of another member for records that it does not have; and its gap: the
     /// last record that it or another member does without, and that it does not have. Whenever that changes.
     Lacks(bool, u64),
+    /// From a leader: whether it has heard of all folds that a majority of the voters may hold, and holds them too. Whenever that changes.
+    Noted(bool),
     /// The sender keeps everything, and has the records at these positions; the last range has no end. Before the first HELLO, and whenever
     /// that changes.
     Archive(Vec<Range<u64>>),
@@ -143,6 +146,7 @@ impl Wire for Message {
             DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
             COPY => Self::Copy(r.u64("copy")?),
             HANGS => Self::Hangs(flag(r)?),
+            NOTED => Self::Noted(flag(r)?),
             STARVED => Self::Starved(flag(r)?),
             LACKS => Self::Lacks(flag(r)?, number(r, "gap")?),
             ARCHIVE => {
@@ -224,6 +228,7 @@ impl Wire for Message {
             Self::Copy(copy) => w.u8(COPY).and_then(|()| w.u64(*copy)),
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
+            Self::Noted(has_all) => w.put(&[NOTED, u8::from(*has_all)]),
             Self::Lacks(lacks, gap) => w.put(&[LACKS, u8::from(*lacks)]).and_then(|()| w.u64(*gap)),
             Self::Archive(ranges) => {
                 w.u8(ARCHIVE)?;
@@ -287,7 +292,7 @@ const SAMPLE: Stamp = Stamp { number: 0x44, term: 5, grants: 2 };
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 13] {
+pub fn steering_samples() -> [(&'static str, Message); 14] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
@@ -303,6 +308,7 @@ pub fn steering_samples() -> [(&'static str, Message); 13] {
         ("COPY", Message::Copy(0x33)),
         ("GRANTED", Message::Granted(0x44, 5)),
         ("GRANTS", Message::Grants(3)),
+        ("NOTED", Message::Noted(true)),
     ]
 }
 

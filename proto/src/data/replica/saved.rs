@@ -172,8 +172,13 @@ struct Compared {
     shortest: Option<u64>,
     /// The others of which the same is short of their gap.
     outdone: Vec<EntityId>,
-    /// The voters for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
-    counted: Option<Vec<EntityId>>,
+    /// Whether this copy [has not noted](is_unnoted) a fold that a connected one has, and the others of which that is so.
+    is_blank: bool,
+    blank: Vec<EntityId>,
+    /// The voters and witnesses for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
+    counted: Option<[Vec<EntityId>; 2]>,
+    /// The copies, also this one, that lack an entry which half of those voters may hold.
+    behind: Vec<EntityId>,
     bound: Option<(Vec<EntityId>, u64)>,
 }
 
@@ -188,6 +193,12 @@ fn form(list: Option<&Vec<Saved>>, name: &str) -> Option<Form> {
 /// Whether a copy with this entry and this [gap](Snapshots::gap) *has* the fold: it could compute the state from its own disk alone.
 fn has(saved: &Saved, gap: Option<&u64>) -> bool {
     saved.form != Form::Forgotten && saved.covers() >= gap.copied().unwrap_or(0)
+}
+
+/// Whether a copy with this list would remove the records that such an entry needs, as if there were no fold.
+fn is_unnoted(saved: &Saved, list: &BTreeMap<&String, &Saved>) -> bool {
+    let is_over = |held: &&Saved| held.form == Form::Forgotten && saved.replaces(held);
+    saved.form != Form::Forgotten && list.get(&saved.name).map_or(list.len() < MAX_FOLDS, is_over)
 }
 
 fn by_name(list: &[Saved]) -> BTreeMap<&String, &Saved> {
@@ -272,7 +283,16 @@ impl Snapshots {
     fn compare(&mut self) {
         self.compared = Compared::default();
         self.gaps.retain(|node, _| self.heard.contains_key(node) || self.away.contains_key(node));
-        let Compared { better, older, newer, uncovered, shortest, outdone, .. } = &mut self.compared;
+        let Compared { better, older, newer, uncovered, shortest, outdone, is_blank, blank, .. } =
+            &mut self.compared;
+        let held = BTreeSet::from_iter(self.heard.values().chain(&self.own).flatten());
+        let has_unnoted = |list: &Vec<Saved>| {
+            let list = by_name(list);
+            held.iter()
+                .any(|saved| is_unnoted(saved, &list) && (saved.covers() > 0 || !planted!(NeedUnnoted)))
+        };
+        *is_blank = self.own.as_ref().is_some_and(has_unnoted);
+        blank.extend(self.heard.iter().filter(|(_, list)| has_unnoted(list)).map(|(node, _)| *node));
         let Some(own) = &self.own else { return };
         let own = by_name(own);
         for (node, saved) in self.heard.iter().flat_map(|(node, list)| list.iter().map(|it| (*node, it))) {
@@ -329,6 +349,11 @@ impl Snapshots {
         self.compared.shortest.is_some_and(|covered| covered < position) && !planted!(UnmadeIgnored)
     }
 
+    /// Whether it has no entry for a fold of a connected member. It may have all records, but would not keep them.
+    pub const fn is_blank(&self) -> bool {
+        self.compared.is_blank
+    }
+
     /// Whether any copy is known to have a fold, with or without a snapshot.
     pub fn has_any(&self) -> bool {
         let all = self.own.iter().chain(self.heard.values()).chain(self.away.values());
@@ -336,12 +361,9 @@ impl Snapshots {
     }
 
     /// Whether a node lacks a fold, and may say that it lacks nothing: it can compare itself only with those that it has heard. So it is if
-    /// a third member [outdoes](Self::is_outdone) it; or if it has no fold, and a connected one has a snapshot.
+    /// a third member [outdoes](Self::is_outdone) it; or if it [is blank](Self::is_blank), also beside this copy.
     pub fn is_unaware(&self, node: &EntityId) -> bool {
-        let held = || self.own.iter().chain(self.heard.values()).flatten().filter(|saved| saved.covers() > 0);
-        let list = self.heard.get(node).filter(|list| list.iter().all(|it| it.form == Form::Forgotten));
-        let misses = |list: &Vec<Saved>| held().any(|saved| list.iter().all(|it| it.name != saved.name));
-        let is_blank = list.is_some_and(misses) && !planted!(BlankCounted);
+        let is_blank = self.compared.blank.contains(node) && !planted!(BlankCounted);
         is_blank || self.compared.outdone.contains(node) && !planted!(LacksTrusted)
     }
 
@@ -398,12 +420,13 @@ impl Snapshots {
     }
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
-    /// And those that a majority has.
-    pub fn count(&mut self, me: EntityId, voters: &[EntityId]) {
-        if self.compared.counted.as_deref() == Some(voters) {
+    /// And those that a majority has. The `witnesses` are the voters of which it is sure that they lack what they have not named.
+    pub fn count(&mut self, me: EntityId, voters: &[EntityId], witnesses: &[EntityId]) {
+        if self.compared.counted.as_ref().is_some_and(|counted| *counted == [voters, witnesses]) {
             return;
         }
-        self.compared.counted = Some(voters.into());
+        self.compared.counted = Some([voters.into(), witnesses.into()]);
+        self.compared.behind = self.behind(me, voters, witnesses);
         let Self { own, heard, known, fragile, gap, gaps, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| form(own, name) == Some(Form::Forgotten);
@@ -427,6 +450,28 @@ impl Snapshots {
             };
             known.contains(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
         });
+    }
+
+    /// See [`Compared::behind`]. A voter that is no witness may hold any entry; and of a majority half may be left when a voter has gone.
+    fn behind(&self, me: EntityId, voters: &[EntityId], witnesses: &[EntityId]) -> Vec<EntityId> {
+        let list = |node: &EntityId| if *node == me { self.own.as_ref() } else { self.heard.get(node) };
+        let blank = self.compared.blank.iter().chain(self.compared.is_blank.then_some(&me));
+        let blank = Vec::from_iter(blank.filter_map(|node| Some((*node, by_name(list(node)?)))));
+        let mut behind = BTreeSet::new();
+        for saved in voters.iter().filter(|_| !blank.is_empty()).filter_map(list).flatten() {
+            let without = || blank.iter().filter(|(_, list)| is_unnoted(saved, list)).map(|(node, _)| *node);
+            if 2 * without().filter(|node| witnesses.contains(node)).count() <= voters.len() {
+                behind.extend(without());
+            }
+        }
+        behind.into_iter().collect()
+    }
+
+    /// Whether a copy, which may be this one, is known to have an entry for each fold that half of the voters may hold. Ask after
+    /// [`Self::count`].
+    pub fn has_noted(&self, node: &EntityId, me: EntityId) -> bool {
+        let has_said = if *node == me { self.own.is_some() } else { self.has_heard(node) };
+        has_said && self.compared.counted.is_some() && !self.compared.behind.contains(node)
     }
 
     /// The last position that no fold needs: this copy and a majority of the voters have snapshots that go so far.
@@ -528,7 +573,7 @@ mod tests {
     fn a_fold_is_known_from_when_a_majority_holds_it_until_it_is_forgotten() {
         let mut all = known(&[saved(0, Form::Needed)], &[&[saved(0, Form::Forgotten)]]);
         let is_known = |all: &mut Snapshots| {
-            all.count(NODES[0], &NODES);
+            all.count(NODES[0], &NODES, &NODES);
             all.known.contains("sum")
         };
         assert!(!is_known(&mut all));
@@ -544,7 +589,7 @@ mod tests {
     fn a_fold_is_fragile_until_a_majority_has_its_records_or_a_snapshot_of_them() {
         let mut all = known(&[saved(0, Form::Needed)], &[]);
         let is_fragile = |all: &mut Snapshots| {
-            all.count(NODES[0], &NODES);
+            all.count(NODES[0], &NODES, &NODES);
             all.fragile().eq(["sum"])
         };
         all.hear(NODES[1], [saved(0, Form::Needed)].into(), 6);
@@ -587,6 +632,38 @@ mod tests {
             all.hear(NODES[1], [held.clone()].into(), gap);
             assert!(!all.is_unaware(&NODES[1]), "{held:?}");
         }
+    }
+
+    #[test]
+    fn a_copy_is_blank_until_it_has_noted_each_fold_that_is_not_over() {
+        let other = Saved { name: "other".into(), ..blob(6, 1) };
+        for fold in [saved(5, Form::Needed), blob(5, 1)] {
+            for (held, is_blank) in [
+                (other.clone(), true),
+                (saved(4, Form::Forgotten), true),
+                (saved(5, Form::Forgotten), false),
+                (saved(0, Form::Needed), false),
+            ] {
+                let (has, held) = ([fold.clone()], [held]);
+                assert_eq!(known(&held, &[&has]).is_blank(), is_blank, "{has:?} {held:?}");
+                assert_eq!(known(&has, &[&held]).is_unaware(&NODES[1]), is_blank, "{has:?} {held:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_copy_has_to_note_the_folds_that_half_of_the_voters_may_hold() {
+        let has_noted = |others: &[&[Saved]], voters: usize, witnesses: usize| {
+            let mut all = known(&[], others);
+            all.count(NODES[0], &NODES[..voters], &NODES[..witnesses]);
+            all.has_noted(&NODES[0], NODES[0])
+        };
+        let fold = [blob(5, 1)];
+        assert!(has_noted(&[&fold, &[]], 3, 3), "one of three holds it");
+        assert!(!has_noted(&[&fold, &[]], 3, 2), "the third one has fallen silent since");
+        assert!(!has_noted(&[&fold], 3, 2), "the third one has not spoken");
+        assert!(!has_noted(&[&fold], 2, 2), "the third one has gone");
+        assert!(has_noted(&[&fold], 1, 1), "no voter holds it");
     }
 
     #[test]

@@ -76,13 +76,20 @@ pub struct Status {
     /// Whether a stranger of the second kind has a leader, too, and at least as many voters; or several, while this copy is the only one.
     /// Nothing tells users the two sides apart, so this node serves no events to others meanwhile.
     pub is_outnumbered: bool,
+    /// Whether a member has said that it has a fold which is not forgotten, or too few voters have said yet that they have none.
+    pub may_have_folds: bool,
+    /// The members that it hears, and that have not said yet which folds they have; also this one. Each reads its folder `snapshots` first.
+    /// Until then the log may have folds that nobody else knows of.
+    pub undeclared: Vec<EntityId>,
+    /// The same, and those that have yet to note a fold of the voters in that folder. They get no vote meanwhile.
+    pub unnoted: Vec<EntityId>,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,
     /// Those of them which it has not yet seen a majority of the voters able to compute, each from all records or from a snapshot of those that
     /// it has removed. One disk may be all that such a state has. That passes once it is open on a member that has what it needs.
     pub fragile_folds: Vec<String>,
     /// The members that need a snapshot for records which they do not have, and have heard of a member that holds one, or all the records; or have not said
-    /// yet what they hold, or know of no fold though one has a snapshot. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
+    /// yet what they hold, or have not noted a fold that another one has. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
     /// The members without a vote that keep everything, and have old records which every voter lacks that is to do the same, if there is such
     /// a voter. These records are lost with them. Among this one and those that it can talk to, but for those that want no vote. A voter that is

@@ -29,10 +29,12 @@ mod sweeps;
 mod takeovers;
 mod tally;
 mod trimmed;
+mod unaware;
 mod updates;
 mod verify;
 mod walks;
 
+use crate::grammar::replicas::promises;
 use crate::run::Failure;
 use crate::sometimes;
 use crate::world::World;
@@ -276,6 +278,15 @@ const ALL: &[(&str, Drill)] = &[
     ("a leader that was replaced hands over, and asks a full voter what is committed", deposed::uncompared),
     ("a full voter learns in a new term that a record is committed, and restarts", deposed::term_lags),
     ("two members lag behind what a lost copy had trimmed", room::gap_of_nobody),
+    ("a leader has not heard of a state while the other voters read their snapshots", unaware::leader),
+    ("members from other zones come while the voters read their snapshots", unaware::majority),
+    ("the voters change while the new one cannot note a state", unaware::unnoted),
+    ("the voters are named once more while a former one reads its snapshots", unaware::called_again),
+    ("the snapshots of another log hang on the same machine", spoiled::of_another_log),
+    ("a member that does not lend misses notes that are trimmed since", takeovers::leap),
+    ("a voter steps aside, and one of two spares cannot note a state", unaware::spare),
+    ("a full voter is needed whose list names the old copy of another one", unaware::old_copy),
+    ("a leader cannot note a state while a voter with little room catches up", unaware::blank_leader),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -306,7 +317,8 @@ pub(super) const fn name(turn: u64) -> &'static str {
 pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
     let (name, drill) = ALL[(turn / 2) as usize];
     let mut crew = Crew::new(seed, turn % 2);
-    if let Err(failure) = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end()) {
+    let ended = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end());
+    if let Err(failure) = promises::audit(&crew.world, ended) {
         let what = format!("{} (in the drill: {name})\n{}", failure.what, crew.report());
         return Err(Failure { what, ..failure });
     }

@@ -477,7 +477,9 @@ impl Shift<'_> {
             ("it awaits nobody", it.awaited.is_empty() && it.dissenters.is_empty()),
             (
                 "it names the states",
-                it.folds.len() == usize::from(self.has_state) && it.fragile_folds.is_empty(),
+                it.folds.len() == usize::from(self.has_state)
+                    && it.may_have_folds == self.has_state
+                    && it.fragile_folds.is_empty(),
             ),
             ("none that is well lacks a snapshot", !it.without_snapshot.iter().any(|id| well.contains(id))),
         ];

@@ -1,6 +1,6 @@
 //! A snapshot turns out to be damaged or unreadable, at each of the moments at which somebody reads it.
 
-use super::crew::{Crew, DESK, KEEP, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::crew::{Crew, DESK, KEEP, LARGE, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
 use super::tally::{Kind, LENIENT, OLD, Tally};
 use crate::plan::DiskFault;
@@ -143,4 +143,42 @@ pub(super) fn unlisted(crew: &mut Crew) -> Outcome {
     crew.shows(2, "calm: the lead does not go back there", WATCH / 4, &|it| {
         it.leader.is_some_and(|it| it != id)
     })
+}
+
+/// A new member asks for both. It is the disk of the holder that hangs, or its own while it fetches as many as it can at a time.
+pub(super) fn of_another_log(crew: &mut Crew) -> Outcome {
+    let folder = |crew: &Crew, node| crew.world.disk(node, "node/net-logs/other/snapshots");
+    let (hangs, names) = crew.case([(1, 4), (2, 20)]);
+    crew.keep = KEEP;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1])?;
+    let mesh = crew.mesh(1)?;
+    let _other = crew.does(1, "error: names are opened", async move {
+        let log = mesh.log("other").replicas(1).keep(KEEP).open().await.map_err(|why| why.to_string())?;
+        let mut channels = Vec::new();
+        for name in (0..names).map(|number| format!("name-{number}")) {
+            channels.push(mesh.channel(&name).on(&log).open().await.map_err(|why| why.to_string())?);
+        }
+        for _ in 0..3 * KEEP / LARGE as u64 {
+            log.append(Kind::Plain.record(LARGE))
+                .map_err(|why| why.to_string())?
+                .await
+                .map_err(|why| why.to_string())?;
+        }
+        Ok::<_, String>((log, channels))
+    })?;
+    crew.world.run_for(WATCH)?;
+    folder(crew, 1).stall();
+    let other = crew.mesh(2)?.log("other").existing().keep(KEEP);
+    let _opening = crew.begins(2, other.open());
+    crew.world.run_for(WATCH)?;
+    if hangs == 2 {
+        folder(crew, 2).stall();
+        folder(crew, 1).go_on();
+    }
+    // Four reads are given up in half a minute.
+    crew.open(&[2])?;
+    crew.compute(&[2], OLD)?;
+    crew.agree(&[2], &[])
 }

@@ -127,3 +127,39 @@ pub(super) fn backlog(crew: &mut Crew) -> Outcome {
     let lost = Vec::from_iter(left.filter(|number| !work.done.contains(number)));
     crew.equal("jobs: these are lost behind a snapshot", lost, Vec::new())
 }
+
+/// A member that does not lend has the channel open, and misses notes that are trimmed since: once under the same lender, and once while
+/// that changes. Then it serves alone, before any note can put right what it has made of the snapshot.
+pub(super) fn leap(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let mut work = Work::default();
+    for stays in crew.case([[true, false], [false, true]]) {
+        let mut nodes = VOTERS;
+        nodes.sort_by_cached_key(|_| crew.rng.u64());
+        let [lender, other, heir] = nodes;
+        crew.notes(format!("{lender} hands out the jobs while {heir} is away; it stays: {stays}"));
+        let first = open(crew, lender, MANY)?;
+        work.does(crew, lender, &first)?;
+        let (second, last) = (open(crew, other, MANY)?, open(crew, heir, MANY)?);
+        crew.cuts(heir, true);
+        crew.world.run_for(3 * WATCH)?;
+        // This fills its window. Else its lane would still bring the notes.
+        crew.floods(other)?;
+        (0..crew.rng.range(1, 3)).try_for_each(|_| work.does(crew, lender, &first))?;
+        let first = stays.then_some(first);
+        crew.world.run_for(WATCH)?;
+        if !stays {
+            work.does(crew, other, &second)?;
+        }
+        (0..2).try_for_each(|_| crew.trim(&[other, lender]))?;
+        crew.cuts(heir, false);
+        crew.latest(heir)?;
+        crew.world.run_for(WATCH)?;
+        drop((first, second));
+        crew.world.run_for(WATCH)?;
+        work.does(crew, heir, &last)?;
+        drop(last);
+        crew.world.run_for(WATCH)?;
+    }
+    Ok(())
+}

@@ -154,7 +154,7 @@ pub(super) fn unmade(crew: &mut Crew) -> Outcome {
     crew.stops(2)?;
     crew.compute(&[1], OLD)?;
     crew.rests(1)?;
-    // It has the vote before it has said what it holds.
+    // It says late what it holds.
     crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
     crew.open(&[2])?;
     crew.patience = MINUTE + 5 * WATCH;

@@ -76,7 +76,7 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     }
 }
 
-/// Notes from when on each voter is lost that takes no part, or whose disk hangs. Those that are by now.
+/// Notes from when on each voter is lost that takes no part, whose disk hangs, or that cannot be given its vote. Those that are by now.
 fn note_silence(
     silent: &mut BTreeMap<EntityId, Instant>,
     status: &Status,
@@ -88,7 +88,9 @@ fn note_silence(
     };
     // While too few can write no spare gets a vote, and one host after the other would be recruited.
     let hangs = |member: &MemberStatus| status.hanging.contains(&member.node) && !status.is_blocked;
-    let lacking = status.members.iter().filter(|it| it.is_to_vote && (!takes_part(status, it) || hangs(it)));
+    let waits = |member: &MemberStatus| !member.votes && status.unnoted.contains(&member.node);
+    let lacks = |member: &MemberStatus| !takes_part(status, member) || hangs(member) || waits(member);
+    let lacking = status.members.iter().filter(|it| it.is_to_vote && lacks(it));
     *silent = lacking.map(|member| (member.node, due(member.node))).collect();
     silent.iter().filter(|(_, due)| **due <= now).map(|(node, _)| *node).collect()
 }
@@ -161,7 +163,10 @@ async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Re
 /// The members that could get a vote.
 pub(super) fn spares(status: &Status) -> Vec<EntityId> {
     let spares = status.members.iter().filter(|it| !it.is_to_vote && takes_part(status, it));
-    spares.map(|it| it.node).filter(|node| !status.hanging.contains(node)).collect()
+    spares
+        .map(|it| it.node)
+        .filter(|node| !status.hanging.contains(node) && !status.unnoted.contains(node))
+        .collect()
 }
 
 /// Who is to vote if one of these spares takes the place of a voter that does not lead, of one that lacks if there is such a one.

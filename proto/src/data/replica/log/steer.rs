@@ -540,9 +540,11 @@ impl Replicated {
         if heard.clone().any(|(_, it)| it.feed.waits_in_vain(now, replica)) {
             return relieves(&keeps_up);
         }
-        if snapshots.own().is_none()
+        // Nor does one that lags trim before its leader has noted the folds.
+        let has_noted = |node: &EntityId| snapshots.has_noted(node, self.me);
+        if (snapshots.own().is_none() || !has_noted(&self.me) && !planted!(BlankLeads))
             && heard.clone().any(|(_, it)| it.feed.is_behind || it.room.is_full())
-            && let Some(node) = relieves(&|it| keeps_up(it) && snapshots.has_heard(it))
+            && let Some(node) = relieves(&|it| keeps_up(it) && has_noted(it))
         {
             return Some(node);
         }
@@ -601,17 +603,27 @@ impl Replicated {
         }
         // One whose disk may not take the snapshots would be chosen and replaced again and again, and one that is slower than the log
         // would leave no voter to spare. They are looked at until that is over. Nobody knows how old records from before this term are.
+        let can_keep = self.can_keep(replica);
         others.retain(|node| {
             let matched = replica.lead.matched(node).unwrap_or(0);
-            self.others.get(node).is_some_and(|other| other.room == Room::Enough)
+            can_keep(node)
                 && matched >= replica.lead.begins.max(replica.kept.outline.base.position)
                 && self.steering.commits.age(now, matched) < STEADY
         });
         better(&others).map(Some)
     }
 
+    /// Whether another member has room, and would get a vote as far as the folds are concerned.
+    fn can_keep(&self, replica: &Replica) -> impl Fn(&EntityId) -> bool {
+        let keeps_folds = self.keeps_folds(replica);
+        move |node| {
+            self.others.get(node).is_some_and(|other| other.room == Room::Enough)
+                && (keeps_folds(node) || planted!(BlankChosen))
+        }
+    }
+
     /// A member that is to vote and cannot, and who is to in its place. One at a time: while a chosen one has no vote yet, only that is
-    /// replaced, if it has gone, or become unfit or short of room. Else it is one that steps aside.
+    /// replaced, if it has gone, or become unfit or [unable](Self::can_keep). Else it is one that steps aside.
     fn relief(&self, now: Instant, replica: &Replica) -> Option<(EntityId, EntityId)> {
         let members = Some(replica.members()).filter(|_| replica.is_leader() && replica.may_change())?;
         let heard = |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node));
@@ -619,7 +631,8 @@ impl Replicated {
         let old = match members.policy.chosen {
             Some(node) if node == self.me || planted!(DropoutAwaited) => None,
             Some(node) => {
-                heard(&node).is_none_or(|it| it.standing.is_unfit || it.room != Room::Enough).then_some(node)
+                let is_able = heard(&node).is_some_and(|it| !it.standing.is_unfit);
+                (!is_able || !self.can_keep(replica)(&node)).then_some(node)
             }
             None => aimed(true).find(|node| heard(node).is_some_and(|it| it.room == Room::StepsAside)),
         }?;
@@ -629,8 +642,8 @@ impl Replicated {
         let is_able = |node: &EntityId| match heard(node) {
             None => *node == self.me && is_leaving(node) && self.distance(now, replica).is_some(),
             // One that is on trial names no distance.
-            Some(Other { room, standing, .. }) => {
-                *room == Room::Enough
+            Some(Other { standing, .. }) => {
+                self.can_keep(replica)(node)
                     && standing.distance.is_some()
                     && (is_leaving(node) || !standing.site.is_learner)
             }

@@ -239,12 +239,21 @@ impl Replicated {
         all.filter(|(_, lacks)| lacks.unwrap_or_else(|| snapshots.has_any())).map(|(node, _)| node).collect()
     }
 
+    /// See [`Status::undeclared`](crate::replica::Status::undeclared) and [`unnoted`](crate::replica::Status::unnoted).
+    pub(super) fn unaware(&self, replica: &Replica) -> [Vec<EntityId>; 2] {
+        let members = replica.members().list.iter().map(|it| it.node);
+        let all = members.filter(|node| replica.hears(node)).chain([self.me]);
+        let unnoted = Vec::from_iter(all.filter(|node| !self.trimming.snapshots.has_noted(node, self.me)));
+        [unnoted.iter().copied().filter(|node| !self.has_said(replica, node)).collect(), unnoted]
+    }
+
     fn lacks_snapshot(&self) -> bool {
         let (snapshots, gone) = (&self.trimming.snapshots, self.gone());
         snapshots.lacks(gone)
             || snapshots.lacks(self.mending.lost)
             || snapshots.may_lack(self.disk.hole) && !planted!(HoleForgotten)
             || snapshots.is_outdone(snapshots.gap())
+            || snapshots.is_blank()
     }
 
     /// The last record for readers that is gone.
@@ -257,8 +266,8 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
-        // One that has taken a new number hears nobody before that is written.
-        let may_trim = self.knows_folds(replica) || self.mending.is_renewed && self.cannot_trim(now);
+        let witnesses = Vec::from_iter(self.witnesses(replica));
+        let may_trim = self.knows_folds(replica) || self.trims_in_need(now, replica);
         let holders = self.holders(now, replica, &voters);
         let bound = if may_trim { self.trimming.snapshots.bound(self.me, &holders) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
@@ -269,7 +278,7 @@ impl Replicated {
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
         self.trimming.snapshots.has_records(self.last_missed(), self.disk.summary.applied);
-        self.trimming.snapshots.count(self.me, &voters);
+        self.trimming.snapshots.count(self.me, &voters, &witnesses);
         self.measure_extent();
         self.say_what_it_holds();
         let gone = self.gone();
@@ -323,13 +332,56 @@ impl Replicated {
         }
     }
 
-    /// Whether its leader or a majority of the voters has said which folds there are. Its own disk may not have all of them: a new copy
-    /// takes records at once.
-    fn knows_folds(&self, replica: &Replica) -> bool {
-        let has_said = |node: &EntityId| self.trimming.snapshots.has_heard(node);
+    /// Whether a majority of the voters has said which folds there are, or its leader has heard one. Its own disk may not have all of them: a
+    /// new copy takes records at once. One that lags may have a list of those who voted long ago.
+    pub(super) fn knows_folds(&self, replica: &Replica) -> bool {
+        let has_noted = |leader: &EntityId| {
+            let is_said = self.others.get(leader).is_some_and(|it| it.has_noted) || planted!(LeaderBelieved);
+            is_said && self.trimming.snapshots.has_heard(leader)
+        };
+        replica.leader().is_some_and(|leader| has_noted(&leader))
+            || !self.lags(replica) && self.has_word_of_majority(replica)
+    }
+
+    /// Whether a majority of the voters has said what they hold, and so one of them has named each fold.
+    fn has_word_of_majority(&self, replica: &Replica) -> bool {
+        2 * self.witnesses(replica).count() > replica.members().voters().count()
+    }
+
+    /// The voters whose word counts. One that is silent may have noted a fold since, and one that has lost its copy has forgotten all.
+    fn witnesses<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = EntityId> + 'a {
+        let copy = |node: &EntityId| {
+            if *node == self.me { Some(replica.copy()) } else { self.others.get(node)?.copy }
+        };
+        let said = replica.members().voters().filter(|it| self.has_said(replica, &it.node));
+        said.filter(move |it| copy(&it.node) == Some(it.replica)).map(|it| it.node)
+    }
+
+    fn has_said(&self, replica: &Replica, node: &EntityId) -> bool {
+        let snapshots = &self.trimming.snapshots;
+        if *node == self.me {
+            snapshots.own().is_some()
+        } else {
+            replica.hears(node) && snapshots.has_heard(node)
+        }
+    }
+
+    /// Whether it has to trim for a write without which it will learn no more about the folds. One that has taken a new number hears nobody
+    /// before that. Or the election waits for its vote, and its list may be too old to have the copies that the other voters have now.
+    fn trims_in_need(&self, now: Instant, replica: &Replica) -> bool {
         let voters = || replica.members().voters();
-        let said = voters().filter(|voter| voter.replica == replica.copy() || has_said(&voter.node));
-        replica.leader().is_some_and(|leader| has_said(&leader)) || 2 * said.count() > voters().count()
+        let is_awaited = || {
+            let said = voters().filter(|it| self.has_said(replica, &it.node));
+            !replica.hears_leader() && 2 * said.count() > voters().count() && !planted!(OldCopiesAwaited)
+        };
+        self.cannot_trim(now) && (self.mending.is_renewed || is_awaited())
+    }
+
+    /// Whether a member, which may be this one, is known to keep the records for all folds. Only such ones make a new majority. Before a log
+    /// is founded it has no folds.
+    pub(super) fn keeps_folds(&self, replica: &Replica) -> impl Fn(&EntityId) -> bool {
+        let (is_new, knows) = (!replica.members().is_founded(), self.has_word_of_majority(replica));
+        move |node| is_new || knows && self.trimming.snapshots.has_noted(node, self.me)
     }
 
     /// While a member catches up, its leader stays with the snapshots that it has, and so with the records behind them. Else they could
@@ -414,6 +466,14 @@ impl Replicated {
             }
             let message = Message::Upkeep(Upkeep::Holds(*room, own.clone(), open.clone())).bytes().into();
             self.told.push_back(Told::Send { to: *node, link: other.link, message });
+        }
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let has_noted = replica.is_leader() && self.keeps_folds(replica)(&self.me);
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+            if core::mem::replace(&mut other.told_noted, has_noted) != has_noted {
+                let message = Message::Noted(has_noted).bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
         }
     }
 

@@ -24,14 +24,16 @@ impl Replicated {
     pub(super) fn is_lost(&self, replica: &Replica, member: &Member) -> bool {
         let said = || self.others.get(&member.node).filter(|other| other.is_up)?.copy;
         let copy = if member.node == self.me { Some(replica.copy()) } else { said() };
-        let leader = || self.others.get(&replica.leader().filter(|_| replica.hears_leader())?);
-        let lags = |leader: &Other| {
-            (self.base.is_some() || replica.matched < leader.committed) && !planted!(OldListTrusted)
-        };
-        copy.is_some_and(|copy| copy != member.replica) && !leader().is_some_and(lags)
+        copy.is_some_and(|copy| copy != member.replica) && (!self.lags(replica) || planted!(OldListTrusted))
     }
 
-    /// Tells a leader's replica of those. A new copy that is sent a BASE gives it no frame before it has the snapshots, which can take hours.
+    /// Whether it lacks records that a leader which it hears has called committed.
+    pub(super) fn lags(&self, replica: &Replica) -> bool {
+        let leader = replica.leader().filter(|_| replica.hears_leader()).and_then(|it| self.others.get(&it));
+        leader.is_some_and(|leader| self.base.is_some() || replica.matched < leader.committed)
+    }
+
+    /// Tells a leader's replica of the copies that are lost. A new copy that is sent a BASE gives it no frame before it has the snapshots, which can take hours.
     pub(super) fn report_lost(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let is_news = |it: &&Member| replica.is_leader() && self.is_lost(replica, it) && !replica.is_gone(it);
@@ -59,13 +61,22 @@ impl Replicated {
         self.answering(replica, voter).is_some_and(|it| !it.room.is_full() && !it.standing.told_starved)
     }
 
-    /// Tells a leader's replica who does. A change of the voters may have waited for long, and the log may rest meanwhile.
+    /// Tells a leader's replica who does, and keeps them for all folds. A change of the voters may have waited for long, and the log may rest meanwhile.
     pub(super) fn report_takers(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        let members = replica.members().list.iter().filter(|_| replica.is_leader());
-        let takers = Vec::from_iter(members.map(|it| (it.node, self.takes_records(replica, it))));
+        if !replica.is_leader() {
+            return;
+        }
+        let (takers, is_blank) = {
+            let keeps_folds = self.keeps_folds(replica);
+            let keeps = |node| keeps_folds(node) || planted!(BlankVotes);
+            let all = replica.members().list.iter();
+            let takers = all.map(|it| (it.node, self.takes_records(replica, it) && keeps(&it.node)));
+            (Vec::from_iter(takers), !keeps(&self.me))
+        };
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
-        if takers.iter().filter(|(node, takes)| replica.lead.relies_on(node, *takes)).count() > 0 {
+        let is_news = core::mem::replace(&mut replica.lead.is_blank, is_blank) != is_blank;
+        if takers.iter().filter(|(node, takes)| replica.lead.relies_on(node, *takes)).count() > 0 || is_news {
             replica.settle(now, &mut self.out);
         }
     }
