@@ -1,5 +1,6 @@
 //! Hosts that are asked for a daemon or for a vote: those that refuse, come back, have no room, or give up as they join.
 
+use net_proto::storage::StoreOp;
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host, Hosting, Spawning, Standby};
 use net_sdk::{Guard, Mesh, Right, rt};
 use net_sim::plan::DiskFault;
@@ -350,4 +351,20 @@ fn a_lost_vote_goes_to_the_spare_that_can_read_its_snapshots() {
         until(&mut all, count, Health::Degraded(1));
         until(&mut all, count, Health::Healthy);
     }
+}
+
+#[test]
+fn a_voter_that_is_back_with_a_disk_that_fails_for_snapshots_is_replaced() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _, _] = &spawn(&mut all, [0, 1, 2], 3);
+    let _spare = spawn(&mut all, [3], 3);
+    all.crash(2);
+    let log = all.world.disk(2, "node/net-logs/count");
+    log.names().into_iter().for_each(|file| _ = log.hold().run(StoreOp::Remove { file }));
+    all.world.disk(2, "node/net-logs/count/snapshots").worsen(0, &DiskFault::Errors(1_000_000));
+    until(&mut all, count, Health::Degraded(1));
+    all.start(2);
+    let like = self::count(&all, 2).standby(3);
+    let _again = all.begin(2, async { like.spawn().await });
+    until(&mut all, count, Health::Healthy);
 }

@@ -402,7 +402,9 @@ impl Exchange {
 
     /// Somebody asks; `false`: more than is allowed.
     fn is_asked(&mut self, lane: Lane, question @ (_, blob, _): (u32, BlobId, Question)) -> bool {
-        let is_urgent = self.blobs.range((blob, 0)..=(blob, u64::MAX)).any(|(_, it)| self.is_urgent(it));
+        // One that is not here may be a snapshot that was replaced, and its answer takes no shelf.
+        let shelves = || self.blobs.range((blob, 0)..=(blob, u64::MAX)).map(|(_, shelf)| shelf);
+        let is_urgent = shelves().next().is_none() || shelves().any(|it| self.is_urgent(it));
         self.serving.asked(lane, question, is_urgent)
     }
 

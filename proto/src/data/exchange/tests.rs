@@ -626,10 +626,13 @@ fn a_shelf_that_is_not_urgent_takes_its_time_and_holds_up_none_that_is() {
     node.exchange.events.clear();
     node.is_asked(100, want(1, 1));
     assert!(matches!(node.exchange.poll_event(), Some(Event::Wanted { shelf: 2, .. })));
+    node.blob = BlobId([9; 32]);
+    node.is_asked(101, want(1, 1));
     node.exchange.handle_timeout(Instant::ZERO + 10 * MUTE);
     node.exchange.drain(&mut node.fx);
     let sent = Vec::from_iter(node.fx.sent.iter().map(|it| Frame::decode(it)));
-    assert_eq!(sent, [Ok(Frame::Answer(100, Answer::Lack(Why::Unreadable)))]);
+    let lacks = |n, why| Ok(Frame::Answer(n, Answer::Lack(why)));
+    assert_eq!(sent, [lacks(101, Why::NotHere), lacks(100, Why::Unreadable)]);
 }
 
 #[test]

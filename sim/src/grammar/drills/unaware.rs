@@ -131,8 +131,9 @@ pub(super) fn spare(crew: &mut Crew) -> Outcome {
 /// Of five voters one has got a new copy while another one was away. That is back with a full disk, and the log needs both.
 pub(super) fn old_copy(crew: &mut Crew) -> Outcome {
     let five = [1, 2, 3, SPARE, 5];
+    let (when_full, keep) = crew.case([(WhenFull::Trim, 4 * KEEP), (WhenFull::Wait, KEEP)]);
     let open = |crew: &mut Crew, nodes: &[u32]| {
-        crew.begin_to_open(nodes, &|log| log.replicas(5).when_full(WhenFull::Trim))
+        crew.begin_to_open(nodes, &|log| log.replicas(5).when_full(when_full))
     };
     crew.keep = 4 * KEEP;
     let calls = open(crew, &five)?;
@@ -150,6 +151,7 @@ pub(super) fn old_copy(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     let disk = crew.folder(5, RECORDS);
     disk.resize(disk.names().iter().filter_map(|file| disk.content(file)).map(|it| it.len() as u64).sum());
+    crew.keep = keep;
     let _opening = open(crew, &[5])?;
     crew.appends(1, Kind::Plain, 0).map(drop)
 }
@@ -166,5 +168,9 @@ pub(super) fn blank_leader(crew: &mut Crew) -> Outcome {
     crew.folder(3, RECORDS).resize(6 << 20);
     crew.open_as(&[3], &|log| log.keep(KEEP).when_full(WhenFull::Trim))?;
     crew.compute(&[3], OLD)?;
-    crew.agree(&[3], &[])
+    crew.agree(&[3], &[])?;
+    let (log, id) = (crew.log(2), crew.id(1));
+    crew.does(2, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+    crew.world.run_for(5 * WATCH)?;
+    crew.shows(2, "asked: the lead does not return to it", ms(0), &|it| it.leader != Some(id))
 }

@@ -67,13 +67,22 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
             let Some(due) = due else { return pending::<()>().await };
             rt::sleep_until(&*member.mesh.inner.runtime, due).await;
         };
-        let hangs = member.log.until(|now| now.hanging != status.hanging);
+        let hangs = member.log.until(|now| now.hanging != status.hanging || barred(now).ne(barred(&status)));
         if let Ok(Ok(Err(why)) | Err(Err(why))) =
             rt::first(rt::first(member.log.changed(&status), hangs), time).await
         {
             return Err(of_log(why));
         }
     }
+}
+
+/// Whether a member has the records, and gets no vote all the same. One that still fetches its first snapshots is [unnoted](Status::unnoted), too.
+fn is_barred(status: &Status, member: &MemberStatus) -> bool {
+    !member.votes && status.unnoted.contains(&member.node) && member.lag_time.is_some_and(|time| time < AGAIN)
+}
+
+fn barred(status: &Status) -> impl Iterator<Item = EntityId> {
+    status.members.iter().filter(|it| is_barred(status, it)).map(|it| it.node)
 }
 
 /// Notes from when on each voter is lost that takes no part, whose disk hangs, or that cannot be given its vote. Those that are by now.
@@ -88,7 +97,7 @@ fn note_silence(
     };
     // While too few can write no spare gets a vote, and one host after the other would be recruited.
     let hangs = |member: &MemberStatus| status.hanging.contains(&member.node) && !status.is_blocked;
-    let waits = |member: &MemberStatus| !member.votes && status.unnoted.contains(&member.node);
+    let waits = |member: &MemberStatus| is_barred(status, member);
     let lacks = |member: &MemberStatus| !takes_part(status, member) || hangs(member) || waits(member);
     let lacking = status.members.iter().filter(|it| it.is_to_vote && lacks(it));
     *silent = lacking.map(|member| (member.node, due(member.node))).collect();
@@ -165,7 +174,7 @@ pub(super) fn spares(status: &Status) -> Vec<EntityId> {
     let spares = status.members.iter().filter(|it| !it.is_to_vote && takes_part(status, it));
     spares
         .map(|it| it.node)
-        .filter(|node| !status.hanging.contains(node) && !status.unnoted.contains(node))
+        .filter(|node| !status.hanging.contains(node) && barred(status).all(|it| it != *node))
         .collect()
 }
 

@@ -517,7 +517,11 @@ impl Replicated {
         }
         // A follower takes no BASE before it has heard which snapshots its leader has, and a full one takes no others.
         let snapshots = &self.trimming.snapshots;
-        let is_able = |node: &EntityId| snapshots.has_heard(node) || snapshots.own().is_none();
+        // Nor does one that lags trim before its leader has noted the folds. So the lead goes to nobody who is further from that.
+        let has_noted = |node: &EntityId| snapshots.has_noted(node, self.me);
+        let is_able = |node: &EntityId| {
+            has_noted(node) || snapshots.own().is_none() || snapshots.has_heard(node) && !has_noted(&self.me)
+        };
         let is_to_vote = |node: &EntityId| members.aim.contains(&(*node, true));
         let fit =
             || fit().filter(|(_, node)| is_able(node) && (is_to_vote(node) || !planted!(LeaverPassedOver)));
@@ -540,8 +544,6 @@ impl Replicated {
         if heard.clone().any(|(_, it)| it.feed.waits_in_vain(now, replica)) {
             return relieves(&keeps_up);
         }
-        // Nor does one that lags trim before its leader has noted the folds.
-        let has_noted = |node: &EntityId| snapshots.has_noted(node, self.me);
         if (snapshots.own().is_none() || !has_noted(&self.me) && !planted!(BlankLeads))
             && heard.clone().any(|(_, it)| it.feed.is_behind || it.room.is_full())
             && let Some(node) = relieves(&|it| keeps_up(it) && has_noted(it))

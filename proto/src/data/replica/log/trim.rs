@@ -374,7 +374,8 @@ impl Replicated {
             let said = voters().filter(|it| self.has_said(replica, &it.node));
             !replica.hears_leader() && 2 * said.count() > voters().count() && !planted!(OldCopiesAwaited)
         };
-        self.cannot_trim(now) && (self.mending.is_renewed || is_awaited())
+        self.mending.is_renewed && self.cannot_trim(now)
+            || self.stays_full(now) && self.needs_room(now) && is_awaited()
     }
 
     /// Whether a member, which may be this one, is known to keep the records for all folds. Only such ones make a new majority. Before a log
