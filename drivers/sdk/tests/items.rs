@@ -221,15 +221,22 @@ async fn a_handler_learns_that_nobody_listens(_: &str) -> Result<()> {
 /// A task of it has them, too, and waits for the caller as the caller does for it.
 async fn items_end_with_a_handler_that_panics(_: &str) -> Result<()> {
     let (_a, b, peer) = pair().await?;
-    let chat = |_, n: u32, items: Items| async move {
-        let listens = items.clone();
-        drop(rt::spawn(async move { listens.next().await }));
-        items.send(&n).await?;
-        assert_ne!(n, 13, "on purpose");
-        Ok(())
+    // Else the news of the panic may overtake the stream, and be the outcome of `items`.
+    let (begins, has_begun) = async_channel::bounded::<()>(1);
+    let chat = move |_, n: u32, items: Items| {
+        let has_begun = has_begun.clone();
+        async move {
+            let listens = items.clone();
+            drop(rt::spawn(async move { listens.next().await }));
+            _ = has_begun.recv().await;
+            items.send(&n).await?;
+            assert_ne!(n, 13, "on purpose");
+            Ok(())
+        }
     };
     let _on = b.serve_items("chat", chat).await?;
     let chat = begin::<()>(&peer, "chat", 13).await;
+    drop(begins);
     assert_eq!(soon("an item", chat.next()).await, Ok(Some(13)));
     assert_eq!(soon("the end", chat.next()).await.unwrap_err().cause(), &Cause::Server(6));
     Ok(())
