@@ -45,7 +45,7 @@ pub(super) fn leader(crew: &mut Crew) -> Outcome {
     crew.agree(&[SPARE], &[])
 }
 
-/// Two new members come from other zones, and would be a majority.
+/// Two new members come from other zones, and would be a majority. They are named, or the log chooses them.
 pub(super) fn majority(crew: &mut Crew) -> Outcome {
     crew.zones = [(1, "@eu"), (2, "@eu"), (3, "@eu"), (SPARE, "@us"), (5, "@asia")].into();
     crew.found(ALL)?;
@@ -53,8 +53,10 @@ pub(super) fn majority(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     restart_unaware(crew, &VOTERS)?;
     crew.open(&[SPARE, 5])?;
-    crew.world.run_for(2 * WATCH)?;
     let new = [SPARE, 5].map(|node| crew.id(node));
+    let (log, named) = (crew.log(1), [crew.id(1), new[0], new[1]]);
+    let _call = crew.case([true, false]).then(|| crew.begins(1, async move { log.members(named).await }));
+    crew.world.run_for(2 * WATCH)?;
     let count = move |it: &Status| it.voters().filter(|voter| new.contains(voter)).count();
     crew.shows(1, "ready: nobody gets a vote who has not heard of a state", ms(0), &|it| count(it) == 0)?;
     mend(crew, &VOTERS);
