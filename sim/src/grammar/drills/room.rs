@@ -339,17 +339,25 @@ pub(super) fn jam_unnoted(crew: &mut Crew) -> Outcome {
 
 /// One voter is full, and the one that has trimmed comes back empty: so the log stands, and neither comes as far as that had trimmed.
 pub(super) fn gap_of_nobody(crew: &mut Crew) -> Outcome {
+    let sent_at_rest = |crew: &mut Crew| {
+        crew.world.run_for(2 * WATCH)?;
+        let before = crew.world.link_stats().offered;
+        crew.world.run_for(WATCH).map(|()| crew.world.link_stats().offered - before)
+    };
     let calls = crew.begin_to_open(&[1], &|log| log.keep(KEEP))?;
     crew.open(&[2, 3])?;
     crew.have_opened(&[1], &calls)?;
     crew.elects(1)?;
     crew.folder(3, RECORDS).worsen(0, &DiskFault::Full);
     (0..2).try_for_each(|_| crew.floods(1))?;
-    crew.world.run_for(2 * WATCH)?;
+    let before = sent_at_rest(crew)?;
     crew.kills(1);
     crew.world.run_for(WATCH)?;
     crew.wipes(1);
     let _opening = crew.begin_to_open(&[1], &|log| log.keep(KEEP))?;
-    // The rule is that of all drills: they do not keep talking.
-    crew.world.run_for(4 * WATCH)
+    let after = sent_at_rest(crew)?;
+    crew.holds(
+        &format!("idle: a log that stands sends {after} datagrams, and has sent {before}"),
+        after < 2 * before,
+    )
 }
