@@ -145,15 +145,20 @@ pub(super) fn archive(crew: &mut Crew) -> Outcome {
     crew.holds("kept: an archive has the last record that it has confirmed", is_there)
 }
 
-/// Only the old voter has all records, and has closed the state. `members` says `Ok` when that has been open again.
-pub(super) fn unmade(crew: &mut Crew) -> Outcome {
+/// Only voter 1 has all records, and has closed a state without a snapshot. Member 2 has trimmed, and is stopped.
+pub(super) fn begin_unmade(crew: &mut Crew) -> Outcome {
     crew.open_as(&[1], &|log| log.replicas(1))?;
     crew.keep = KEEP;
     crew.open(&[2])?;
     crew.trim(&[2])?;
     crew.stops(2)?;
     crew.compute(&[1], OLD)?;
-    crew.rests(1)?;
+    crew.rests(1)
+}
+
+/// `members` says `Ok` when that state has been open again.
+pub(super) fn unmade(crew: &mut Crew) -> Outcome {
+    begin_unmade(crew)?;
     // It says late what it holds.
     crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
     crew.open(&[2])?;

@@ -5,6 +5,7 @@ use net_sdk::log::{Status, WhenFull};
 
 use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{Kind, OLD};
+use super::trimmed::begin_unmade;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -85,13 +86,7 @@ pub(super) fn unnoted(crew: &mut Crew) -> Outcome {
 
 /// The voter has removed records that only a member without a vote has, and a state needs. Both are started again before `members` is called anew.
 pub(super) fn called_again(crew: &mut Crew) -> Outcome {
-    crew.open_as(&[1], &|log| log.replicas(1))?;
-    crew.keep = KEEP;
-    crew.open(&[2])?;
-    crew.trim(&[2])?;
-    crew.stops(2)?;
-    crew.compute(&[1], OLD)?;
-    crew.rests(1)?;
+    begin_unmade(crew)?;
     crew.open(&[2])?;
     let (log, id) = (crew.log(2), crew.id(2));
     let calls = [crew.begins(2, async move { log.members([id]).await })];
