@@ -96,7 +96,7 @@ pub enum Command {
         /// Which, of all that the list has. Of equal chunks only the first counts.
         items: Has,
     },
-    /// As [`Command::Fetch`] without readers, of a blob that a replicated log waits for. Other fetches cannot take all places from these.
+    /// As [`Command::Fetch`] without readers, of a blob that a replicated log waits for. Other fetches cannot take all places from these, and it gets only what was [shared so](Command::ShareUrgently).
     /// It fails with [`Failure::Full`] if one with other holders needs its place, while it is starved or nobody has answered for 30 s;
     /// or if any does, while its shelf has stored nothing for as long.
     FetchUrgently {
@@ -107,7 +107,7 @@ pub enum Command {
         /// Who may have it.
         from: Vec<EntityId>,
     },
-    /// As [`Command::Share`] with all members, for such a blob. Its pieces do not wait for those of others; and if its shelf reads none
+    /// As [`Command::Share`] with all members, for such fetches alone. They do not wait for others; and if its shelf reads none
     /// for 30 s, who asks hears that it cannot.
     ShareUrgently {
         /// The shelf.

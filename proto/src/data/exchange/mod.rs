@@ -69,8 +69,6 @@ pub const MAX_UNANSWERED: usize = 2 * MAX_READS + MAX_OVERDUE + (MAX_FETCHES + R
 const WINDOW: usize = 16 << 20;
 /// Questions on a lane that have no answer yet.
 const MAX_QUESTIONS: usize = 256;
-/// So many of them are left for urgent fetches: the holder may take its time with the others.
-const URGENT_QUESTIONS: usize = 64;
 /// Pieces that shelves read for others, or twice as many with urgent ones,
 const MAX_READS: usize = 256;
 /// and for one of them, or for a fetch of this node, ahead of what has left.
@@ -80,14 +78,40 @@ const MAX_OVERDUE: usize = 4 * MAX_READS;
 /// What a fetch holds beside its items: the list, how far each chunk is, and who has which.
 const EACH: usize = 3 << 20;
 
-/// The head of a lane: version, and role 1.
-const HEAD: &[u8] = &[1, 1];
 /// Why a lane is closed: nobody needs it any more,
 const OVER: u16 = 0;
 /// the other side does not keep to the protocol,
 const VIOLATION: u16 = 1;
 /// or there is no room for one more who asks: later.
 const FULL: u16 = 2;
+
+/// What a lane is for. Each role has its own lanes, places and reads, so neither waits for the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    /// Blobs of [`Command::FetchUrgently`] and [`Command::ShareUrgently`].
+    Urgent,
+    /// All others.
+    Usual,
+}
+
+impl Role {
+    const ALL: [Self; 2] = [Self::Urgent, Self::Usual];
+
+    /// The head of a lane: version and role.
+    const fn head(self) -> &'static [u8] {
+        match self {
+            Self::Usual => &[1, 1],
+            Self::Urgent => &[1, 2],
+        }
+    }
+}
+
+/// A node that asks or is asked, in one role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Party {
+    role: Role,
+    who: EntityId,
+}
 
 /// What has the bytes of a blob.
 #[derive(Debug)]
@@ -98,8 +122,7 @@ struct Shelf {
     count: Option<u32>,
     /// Later ones have higher numbers.
     order: u64,
-    /// It came with [`Command::FetchUrgently`] or [`Command::ShareUrgently`].
-    is_urgent: bool,
+    role: Role,
     /// How many items it has to store, and since when it has stored none of them.
     storing: (usize, Instant),
 }
@@ -147,10 +170,10 @@ pub struct Exchange {
     /// The same, by what they have and when they came.
     blobs: BTreeMap<(BlobId, u64), u64>,
     fetches: BTreeMap<u64, Fetch>,
-    /// Everybody who is asked, this node among them.
-    lines: BTreeMap<EntityId, Line>,
+    /// Everybody who is asked, this node among them; first for urgent blobs.
+    lines: BTreeMap<Party, Line>,
     /// The same, by lane.
-    asked: BTreeMap<Lane, EntityId>,
+    asked: BTreeMap<Lane, Party>,
     serving: Serving,
     /// What shelves read.
     reads: BTreeMap<u64, Read>,
@@ -179,6 +202,10 @@ fn put<B: AsRef<[u8]>>(fx: &mut dyn Effects, lane: Lane, frame: &Frame<B>) -> bo
     debug_assert!(fits, "a frame knows its size");
     fx.commit(lane, size);
     true
+}
+
+fn has_role(shelves: &BTreeMap<u64, Shelf>, shelf: &u64, role: Role) -> bool {
+    shelves.get(shelf).is_some_and(|it| it.role == role)
 }
 
 /// Bytes that a question asks for.
@@ -218,17 +245,11 @@ impl Exchange {
     }
 
     /// Puts a shelf up. `false`: there are too many, or it is to fetch while too many do that.
-    fn add(
-        &mut self,
-        shelf: u64,
-        blob: BlobId,
-        readers: Readers,
-        count: Option<u32>,
-        is_urgent: bool,
-    ) -> bool {
+    fn add(&mut self, shelf: u64, blob: BlobId, readers: Readers, count: Option<u32>, role: Role) -> bool {
         self.remove(shelf);
-        let (order, most) = (self.number(), if is_urgent { MAX_FETCHES + RESERVED } else { MAX_FETCHES });
-        let is = Shelf { blob, readers, count, order, is_urgent, storing: (0, self.now) };
+        let (order, most) =
+            (self.number(), if role == Role::Urgent { MAX_FETCHES + RESERVED } else { MAX_FETCHES });
+        let is = Shelf { blob, readers, count, order, role, storing: (0, self.now) };
         let full = self.shelves.len() >= MAX_SHELVES || is.count.is_none() && self.fetches.len() >= most;
         if full {
             self.events.push_back(Event::Now { shelf, state: State::Failed(Failure::Full) });
@@ -239,21 +260,14 @@ impl Exchange {
         !full
     }
 
-    fn share(&mut self, shelf: u64, blob: BlobId, count: u32, readers: Readers, is_urgent: bool) {
-        if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS)), is_urgent) {
+    fn share(&mut self, shelf: u64, blob: BlobId, count: u32, readers: Readers, role: Role) {
+        if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS)), role) {
             self.events.push_back(Event::Now { shelf, state: State::Whole });
         }
     }
 
-    fn begin_fetch(
-        &mut self,
-        shelf: u64,
-        blob: BlobId,
-        readers: Readers,
-        from: &[EntityId],
-        is_urgent: bool,
-    ) {
-        if self.add(shelf, blob, readers, None, is_urgent) {
+    fn begin_fetch(&mut self, shelf: u64, blob: BlobId, readers: Readers, from: &[EntityId], role: Role) {
+        if self.add(shelf, blob, readers, None, role) {
             self.fetches.insert(shelf, Fetch::new(shelf, self.me, blob));
             self.ask_also(shelf, from);
         }
@@ -262,14 +276,15 @@ impl Exchange {
     /// If there is no place for an urgent fetch from these, another one ends that waits in vain: one bad disk must not stop all logs.
     fn make_way(&mut self, from: &[EntityId]) {
         let answers = |who: &EntityId| {
-            let owes = self.lines.get(who).and_then(|line| line.owes);
+            let owes = self.lines.get(&Party { role: Role::Urgent, who: *who }).and_then(|line| line.owes);
             self.peers.contains_key(who) && owes.is_none_or(|since| self.now < since + MUTE)
         };
         if self.fetches.len() < MAX_FETCHES + RESERVED {
             return;
         }
         let idle = self.fetches.iter().find(|(shelf, it)| {
-            let Some(Shelf { is_urgent: true, storing: (count, since), .. }) = self.shelves.get(shelf) else {
+            let Some(Shelf { role: Role::Urgent, storing: (count, since), .. }) = self.shelves.get(shelf)
+            else {
                 return false;
             };
             let hangs = *count > 0 && *since + MUTE <= self.now && !planted!(ShelfAwaited);
@@ -299,7 +314,11 @@ impl Exchange {
 
     /// These may have what a shelf is to have.
     fn ask_also(&mut self, shelf: u64, from: &[EntityId]) {
-        let Some(fetch) = self.fetches.get_mut(&shelf) else { return };
+        let (Some(fetch), Some(&Shelf { role, .. })) =
+            (self.fetches.get_mut(&shelf), self.shelves.get(&shelf))
+        else {
+            return;
+        };
         for who in from {
             fetch.add(*who);
             if self.peers.contains_key(who) {
@@ -307,42 +326,42 @@ impl Exchange {
             }
         }
         for who in fetch.holders() {
-            self.lines.entry(*who).or_default();
+            self.lines.entry(Party { role, who: *who }).or_default();
         }
     }
 
-    /// The lane to somebody is over. What was asked there will have no answer.
-    fn cut(&mut self, who: &EntityId) {
-        if let Some(line) = self.lines.get_mut(who) {
+    /// The lane to somebody is over. What was asked there will have no answer, and each fetch of its role is `told` so.
+    fn cut(&mut self, party: Party, told: impl Fn(&mut Fetch, &EntityId)) {
+        if let Some(line) = self.lines.get_mut(&party) {
             line.lane.map(|lane| self.asked.remove(&lane));
             *line = Line::default();
         }
+        let fetches = self.fetches.iter_mut().filter(|(shelf, _)| has_role(&self.shelves, shelf, party.role));
+        fetches.for_each(|(_, fetch)| told(fetch, &party.who));
     }
 
     /// There is no association with somebody any more, or another one.
-    fn down(&mut self, who: &EntityId) {
-        self.cut(who);
-        self.fetches.values_mut().for_each(|fetch| fetch.down(who));
+    fn down(&mut self, who: EntityId) {
+        Role::ALL.into_iter().for_each(|role| self.cut(Party { role, who }, Fetch::down));
     }
 
     /// Nothing more is heard on a lane from who does not keep to the protocol.
     fn violated(&mut self, lane: Lane) {
         self.closing.push((lane, VIOLATION));
         self.serving.closed(lane);
-        if let Some(who) = self.asked.get(&lane).copied() {
-            self.cut(&who);
-            self.fetches.values_mut().for_each(|fetch| fetch.distrust(&who));
+        if let Some(party) = self.asked.get(&lane).copied() {
+            self.cut(party, Fetch::distrust);
         }
     }
 
     /// Somebody answered; `false`: he was not asked.
-    fn answered(&mut self, who: &EntityId, n: u32, answer: Answer<&[u8]>) -> bool {
-        let Some(line) = self.lines.get_mut(who) else { return true };
+    fn answered(&mut self, party: Party, n: u32, answer: Answer<&[u8]>) -> bool {
+        let Some(line) = self.lines.get_mut(&party) else { return true };
         let Some((shelf, id, what)) = line.open.remove(&n) else { return false };
         line.bytes = line.bytes.saturating_sub(wanted(what));
         line.owes = (!line.open.is_empty()).then_some(self.now);
         if let Some(fetch) = self.fetches.get_mut(&shelf) {
-            fetch.answered(self.now, who, id, what, answer);
+            fetch.answered(self.now, &party.who, id, what, answer);
         }
         true
     }
@@ -371,10 +390,9 @@ impl Exchange {
     /// The reads for others that can be given up, each with the time for that. Those that are not urgent may be slow on purpose.
     fn deadlines(&self) -> impl Iterator<Item = (u64, Instant)> {
         let has_room = self.overdue.len() < MAX_OVERDUE && !planted!(ShelfAwaited);
-        let others = self
-            .reads
-            .iter()
-            .filter(move |(_, it)| has_room && matches!(it.whose, Whose::Other(turn) if turn.is_urgent));
+        let others = self.reads.iter().filter(move |(_, it)| {
+            has_room && matches!(it.whose, Whose::Other(turn) if turn.party.role == Role::Urgent)
+        });
         others.map(|(ticket, it)| (*ticket, it.since + MUTE))
     }
 
@@ -396,23 +414,11 @@ impl Exchange {
         self.events.push_back(Event::Wanted { shelf, ticket, item, offset, len });
     }
 
-    fn is_urgent(&self, shelf: &u64) -> bool {
-        self.shelves.get(shelf).is_some_and(|it| it.is_urgent)
-    }
-
-    /// Somebody asks; `false`: more than is allowed.
-    fn is_asked(&mut self, lane: Lane, question @ (_, blob, _): (u32, BlobId, Question)) -> bool {
-        // One that is not here may be a snapshot that was replaced, and its answer takes no shelf.
-        let shelves = || self.blobs.range((blob, 0)..=(blob, u64::MAX)).map(|(_, shelf)| shelf);
-        let is_urgent = shelves().next().is_none() || shelves().any(|it| self.is_urgent(it));
-        self.serving.asked(lane, question, is_urgent)
-    }
-
     /// The next question to somebody, and for which shelf.
-    fn question(&mut self, who: &EntityId) -> Option<(u64, Question)> {
-        let line = self.lines.get(who)?;
+    fn question(&mut self, party: Party) -> Option<(u64, Question)> {
+        let (line, who) = (self.lines.get(&party)?, &party.who);
         // Whoever is slow has a part of the window, and no more. Who gives nothing has none.
-        let others = self.lines.iter().filter(|(other, line)| *other != who && line.bytes > 0).count();
+        let others = self.lines.iter().filter(|(other, line)| **other != party && line.bytes > 0).count();
         let share = (WINDOW / (1 + others)).max(MAX_CHUNK).saturating_sub(line.bytes);
         let held: usize = self.fetches.values().map(Fetch::held).sum();
         let room = WINDOW.saturating_sub(held).min(share);
@@ -423,8 +429,7 @@ impl Exchange {
         let is_own = |read: &&Read| matches!(read.whose, Whose::Own(_));
         let own = |shelf: &u64| self.reads.values().filter(is_own).filter(|it| it.shelf == *shelf).count();
         shelves.retain(|shelf| *who != self.me || own(shelf) < AHEAD);
-        let has_room = line.open.len() + URGENT_QUESTIONS < MAX_QUESTIONS;
-        shelves.retain(|shelf| has_room || self.is_urgent(shelf));
+        shelves.retain(|shelf| has_role(&self.shelves, shelf, party.role));
         shelves.into_iter().find_map(|shelf| {
             let fetch = self.fetches.get_mut(&shelf)?;
             let room = if fetch.held() == 0 { MAX_CHUNK } else { room };
@@ -433,20 +438,20 @@ impl Exchange {
     }
 
     /// Asks somebody the next question; `false`: there is none now, or no room for it.
-    fn ask(&mut self, fx: &mut dyn Effects, who: &EntityId) -> bool {
-        let here = *who == self.me;
-        if self.lines.get(who).is_none_or(|line| line.open.len() >= MAX_QUESTIONS) || fx.is_spent() {
+    fn ask(&mut self, fx: &mut dyn Effects, party: Party) -> bool {
+        let (who, here) = (&party.who, party.who == self.me);
+        if self.lines.get(&party).is_none_or(|line| line.open.len() >= MAX_QUESTIONS) || fx.is_spent() {
             return false;
         }
-        let Some((shelf, what)) = self.question(who) else { return false };
+        let Some((shelf, what)) = self.question(party) else { return false };
         let id = self.number();
         if here {
             let id = self.fetches.get_mut(&shelf).map_or(id, |fetch| fetch.asked(self.now, who, id, what));
             self.want(shelf, Whose::Own(id), what);
             return true;
         }
-        let Some(lane) = self.lane(fx, who) else { return false };
-        let (Some(line), Some(fetch)) = (self.lines.get_mut(who), self.fetches.get_mut(&shelf)) else {
+        let Some(lane) = self.lane(fx, party) else { return false };
+        let (Some(line), Some(fetch)) = (self.lines.get_mut(&party), self.fetches.get_mut(&shelf)) else {
             return false;
         };
         if !put(fx, lane, &Frame::<Bytes>::Question(line.next, fetch.blob(), what)) {
@@ -463,13 +468,12 @@ impl Exchange {
     }
 
     /// The lane on which somebody is asked. `None`: there is no place for one now.
-    fn lane(&mut self, fx: &mut dyn Effects, who: &EntityId) -> Option<Lane> {
-        let line = self.lines.get_mut(who)?;
+    fn lane(&mut self, fx: &mut dyn Effects, party: Party) -> Option<Lane> {
+        let (line, head) = (self.lines.get_mut(&party)?, party.role.head());
         if line.lane.is_none() {
-            let spec =
-                LaneSpec { kind: KIND, mode: Mode::Unordered, priority: 16, head: HEAD, control: false };
-            let lane = fx.open(*self.peers.get(who)?, &spec)?;
-            self.asked.insert(lane, *who);
+            let spec = LaneSpec { kind: KIND, mode: Mode::Unordered, priority: 16, head, control: false };
+            let lane = fx.open(*self.peers.get(&party.who)?, &spec)?;
+            self.asked.insert(lane, party);
             line.lane = Some(lane);
         }
         line.lane
@@ -478,7 +482,7 @@ impl Exchange {
     /// Answers a question, or has a shelf do so.
     fn serve(&mut self, fx: &dyn Effects, (turn, blob, what): (Turn, BlobId, Question)) {
         let Turn { lane, n, .. } = turn;
-        let answer = match (self.find(fx, lane, blob), what) {
+        let answer = match (self.find(fx, turn, blob), what) {
             (Err(why), _) => Answer::Lack(why),
             (Ok(shelf), Question::Ask) => match self.has(shelf) {
                 None => Answer::Lack(Why::NotHere),
@@ -499,13 +503,16 @@ impl Exchange {
         self.serving.answer(lane, n, answer);
     }
 
-    /// A shelf with this blob that who asks on a lane may read, if possible one that has all of it. Of several the latest:
+    /// A shelf with this blob that who asks may read on his lane, if possible one that has all of it. Of several the latest:
     /// what is shared again takes the place of a copy that was changed.
-    fn find(&mut self, fx: &dyn Effects, lane: Lane, blob: BlobId) -> Result<u64, Why> {
+    fn find(&mut self, fx: &dyn Effects, Turn { party, lane, .. }: Turn, blob: BlobId) -> Result<u64, Why> {
         let mut no = Why::NotHere;
         for is_whole in [true, false] {
             for (_, shelf) in self.blobs.range((blob, 0)..=(blob, u64::MAX)).rev() {
-                let is = self.shelves.get(shelf).filter(|is| is.count.is_some() == is_whole);
+                let is = self
+                    .shelves
+                    .get(shelf)
+                    .filter(|is| is.count.is_some() == is_whole && is.role == party.role);
                 match is.map(|is| self.serving.may(fx, lane, &is.readers)) {
                     Some(Ok(())) => return Ok(*shelf),
                     // A missing right is told, also if another shelf is for nobody.
@@ -553,9 +560,10 @@ impl Exchange {
                 is.count = count;
             }
         }
-        let fetches = &self.fetches;
-        self.lines.retain(|who, line| {
-            let needed = fetches.values().any(|fetch| fetch.asks(who));
+        let (fetches, shelves) = (&self.fetches, &self.shelves);
+        self.lines.retain(|Party { role, who }, line| {
+            let needed =
+                fetches.iter().any(|(shelf, fetch)| fetch.asks(who) && has_role(shelves, shelf, *role));
             if let (false, Some(lane)) = (needed, line.lane) {
                 self.asked.remove(&lane);
                 self.closing.push((lane, OVER));
@@ -576,7 +584,7 @@ impl Plane for Exchange {
         match input {
             In::Up(peer, who, _) => {
                 if self.peers.insert(who, peer).is_some() {
-                    self.down(&who);
+                    self.down(who);
                 }
                 self.names.insert(peer, who);
                 self.fetches.values_mut().for_each(|fetch| fetch.up(now, &who));
@@ -587,19 +595,22 @@ impl Plane for Exchange {
                 let who = self.names.remove(&peer).filter(|who| self.peers.get(who) == Some(&peer));
                 if let Some(who) = who {
                     self.peers.remove(&who);
-                    self.down(&who);
+                    self.down(who);
                 }
             }
-            In::Opened(peer, lane, HEAD) => {
-                if let Some(who) = self.names.get(&peer) {
-                    self.closing.extend(self.serving.opened(lane, peer, *who));
+            In::Opened(peer, lane, head) => {
+                match (Role::ALL.into_iter().find(|role| role.head() == head), self.names.get(&peer)) {
+                    (Some(role), Some(&who)) => {
+                        self.closing.extend(self.serving.opened(lane, peer, Party { role, who }))
+                    }
+                    (Some(_), None) => {}
+                    (None, _) => self.closing.push((lane, VIOLATION)),
                 }
             }
-            In::Opened(_, lane, _) => self.closing.push((lane, VIOLATION)),
             In::Msg(_, lane, _, message) => {
                 let sound = match (self.asked.get(&lane).copied(), Frame::decode(message)) {
-                    (Some(who), Ok(Frame::Answer(n, answer))) => self.answered(&who, n, answer),
-                    (None, Ok(Frame::Question(n, blob, what))) => self.is_asked(lane, (n, blob, what)),
+                    (Some(party), Ok(Frame::Answer(n, answer))) => self.answered(party, n, answer),
+                    (None, Ok(Frame::Question(n, blob, what))) => self.serving.asked(lane, (n, blob, what)),
                     // It came before the other side knew that the lane is closed.
                     (None, _) if !self.serving.has(lane) => true,
                     _ => false,
@@ -610,9 +621,8 @@ impl Plane for Exchange {
             }
             In::Closed(lane, _) => {
                 self.serving.closed(lane);
-                if let Some(who) = self.asked.get(&lane).copied() {
-                    self.cut(&who);
-                    self.fetches.values_mut().for_each(|fetch| fetch.cut(now, &who));
+                if let Some(party) = self.asked.get(&lane).copied() {
+                    self.cut(party, |fetch, who| fetch.cut(now, who));
                 }
             }
             In::Job(ticket, JobDone::Hashed(hash)) => {
@@ -636,16 +646,18 @@ impl Plane for Exchange {
     fn command(&mut self, now: Instant, command: Command) {
         (self.now, self.stale) = (now, true);
         match command {
-            Command::Share { shelf, blob, count, readers } => self.share(shelf, blob, count, readers, false),
+            Command::Share { shelf, blob, count, readers } => {
+                self.share(shelf, blob, count, readers, Role::Usual)
+            }
             Command::ShareUrgently { shelf, blob, count } => {
-                self.share(shelf, blob, count, Readers::Members, true)
+                self.share(shelf, blob, count, Readers::Members, Role::Urgent)
             }
             Command::Fetch { shelf, blob, readers, from } => {
-                self.begin_fetch(shelf, blob, readers, &from, false)
+                self.begin_fetch(shelf, blob, readers, &from, Role::Usual)
             }
             Command::FetchUrgently { shelf, blob, from } => {
                 self.make_way(&from);
-                self.begin_fetch(shelf, blob, Readers::Nobody, &from, true);
+                self.begin_fetch(shelf, blob, Readers::Nobody, &from, Role::Urgent);
             }
             Command::There { shelf, there } => {
                 if let Some(fetch) = self.fetches.get_mut(&shelf) {
@@ -682,8 +694,8 @@ impl Plane for Exchange {
                 self.hashing.insert(id, (*shelf, bytes));
             }
         }
-        for who in self.lines.keys().copied().collect::<Vec<_>>() {
-            while self.ask(fx, &who) {}
+        for party in self.lines.keys().copied().collect::<Vec<_>>() {
+            while self.ask(fx, party) {}
         }
         self.give_up_reads();
         for lane in self.serving.lanes() {

@@ -9,31 +9,28 @@ use bytes::Bytes;
 use super::api::Readers;
 use super::list::BlobId;
 use super::wire::{AROUND, Answer, Frame, PIECE, Question, Why};
-use super::{AHEAD, FULL, MAX_QUESTIONS, MAX_READS, OVER, put};
+use super::{AHEAD, FULL, MAX_QUESTIONS, MAX_READS, OVER, Party, Role, put};
 use crate::authority::{Pass, Right};
-use crate::identity::EntityId;
 use crate::lane::{Effects, Lane};
 use crate::session::Peer;
 
-/// Peers that are served at a time.
+/// Peers that are served at a time, in each role.
 const ASKERS: usize = 64;
 
 /// A question that is being answered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn {
-    who: EntityId,
+    pub party: Party,
     pub lane: Lane,
     pub n: u32,
-    pub is_urgent: bool,
 }
 
 /// Somebody who asks on a lane of his.
 #[derive(Debug)]
 struct Asker {
-    who: EntityId,
+    party: Party,
     peer: Peer,
-    /// His questions, and apart those about urgent blobs.
-    waiting: [VecDeque<(u32, BlobId, Question)>; 2],
+    waiting: VecDeque<(u32, BlobId, Question)>,
     ready: VecDeque<Frame<Bytes>>,
     /// A name that he may read.
     pass: Option<(String, Pass)>,
@@ -41,7 +38,7 @@ struct Asker {
 
 impl Asker {
     fn unanswered(&self) -> usize {
-        self.waiting.iter().map(VecDeque::len).sum::<usize>() + self.ready.len()
+        self.waiting.len() + self.ready.len()
     }
 }
 
@@ -49,8 +46,8 @@ impl Asker {
 #[derive(Debug)]
 pub(super) struct Serving {
     askers: BTreeMap<Lane, Asker>,
-    /// Pieces that shelves read for somebody, those for lanes that are over among them: so new lanes bring him no more. Urgent ones count apart.
-    reading: BTreeMap<EntityId, [usize; 2]>,
+    /// Pieces that shelves read for somebody, those for lanes that are over among them: so new lanes bring him no more.
+    reading: BTreeMap<Party, usize>,
     /// Who had something last: the others go first.
     last: Option<Lane>,
 }
@@ -61,17 +58,18 @@ impl Serving {
     }
 
     /// A peer opened a lane. Answers which one is to be closed for that, and why: an older one of the same peer; or, if there are too
-    /// many, that of somebody who asks nothing now. If everybody asks, it is the new one.
-    pub fn opened(&mut self, lane: Lane, peer: Peer, who: EntityId) -> Option<(Lane, u16)> {
-        let mut old = self.askers.iter().find(|(_, asker)| asker.peer == peer).map(|(lane, _)| (*lane, OVER));
-        if old.is_none() && self.askers.len() >= ASKERS {
-            let is_idle = |asker: &Asker| asker.unanswered() == 0 && !self.reading.contains_key(&asker.who);
-            let idle = self.askers.iter().find(|(_, asker)| is_idle(asker));
+    /// many, that of somebody who asks nothing now. If everybody asks, it is the new one. Only lanes of its role count.
+    pub fn opened(&mut self, lane: Lane, peer: Peer, party: Party) -> Option<(Lane, u16)> {
+        let rivals = || self.askers.iter().filter(|(_, it)| it.party.role == party.role);
+        let mut old = rivals().find(|(_, it)| it.peer == peer).map(|(lane, _)| (*lane, OVER));
+        if old.is_none() && rivals().count() >= ASKERS {
+            let is_idle = |asker: &Asker| asker.unanswered() == 0 && !self.reading.contains_key(&asker.party);
+            let idle = rivals().find(|(_, asker)| is_idle(asker));
             let Some((idle, _)) = idle else { return Some((lane, FULL)) };
             old = Some((*idle, FULL));
         }
         let (waiting, ready) = Default::default();
-        self.askers.insert(lane, Asker { who, peer, waiting, ready, pass: None });
+        self.askers.insert(lane, Asker { party, peer, waiting, ready, pass: None });
         if let Some((old, _)) = &old {
             self.askers.remove(old);
         }
@@ -91,21 +89,21 @@ impl Serving {
     }
 
     /// A question came. `false`: there are more than are allowed.
-    pub fn asked(&mut self, lane: Lane, question: (u32, BlobId, Question), is_urgent: bool) -> bool {
+    pub fn asked(&mut self, lane: Lane, question: (u32, BlobId, Question)) -> bool {
         let Some(asker) = self.askers.get_mut(&lane) else { return true };
         let fits = asker.unanswered() < MAX_QUESTIONS;
         if fits {
-            asker.waiting[usize::from(is_urgent)].push_back(question);
+            asker.waiting.push_back(question);
         }
         fits
     }
 
     /// A shelf has read for somebody, or cannot.
-    pub fn read(&mut self, Turn { who, lane, n, is_urgent }: Turn, answer: Answer<Bytes>) {
-        if let Some(reading) = self.reading.get_mut(&who) {
-            reading[usize::from(is_urgent)] -= 1;
-            if *reading == [0, 0] {
-                self.reading.remove(&who);
+    pub fn read(&mut self, Turn { party, lane, n }: Turn, answer: Answer<Bytes>) {
+        if let Some(reading) = self.reading.get_mut(&party) {
+            *reading -= 1;
+            if *reading == 0 {
+                self.reading.remove(&party);
             }
         }
         self.answer(lane, n, answer);
@@ -135,12 +133,12 @@ impl Serving {
             asker.ready.pop_front();
             self.last = Some(lane);
         }
-        let reading = self.reading.get(&asker.who).copied().unwrap_or_default();
-        [(true, 2 * MAX_READS), (false, MAX_READS)].into_iter().find_map(|(is_urgent, most)| {
-            let has_room = reads < most && reading[usize::from(is_urgent)] < AHEAD;
-            let (n, blob, what) = has_room.then(|| asker.waiting[usize::from(is_urgent)].pop_front())??;
-            Some((Turn { who: asker.who, lane, n, is_urgent }, blob, what))
-        })
+        let most = if asker.party.role == Role::Urgent { 2 * MAX_READS } else { MAX_READS };
+        if reads >= most || self.reading.get(&asker.party).is_some_and(|reading| *reading >= AHEAD) {
+            return None;
+        }
+        let (n, blob, what) = asker.waiting.pop_front()?;
+        Some((Turn { party: asker.party, lane, n }, blob, what))
     }
 
     /// Whether who asks on a lane is among the readers.
@@ -155,7 +153,7 @@ impl Serving {
         if planted!(BlobUnguarded) || knows {
             return Ok(());
         }
-        let pass = fx.may(&asker.who, Right::Read, name).map_err(Why::Denied)?;
+        let pass = fx.may(&asker.party.who, Right::Read, name).map_err(Why::Denied)?;
         asker.pass = Some((name.clone(), pass));
         Ok(())
     }
@@ -169,14 +167,14 @@ impl Serving {
 
     /// A shelf reads for this question. Answers how much: whoever takes no longer message gets less than he wants.
     pub fn reads(&mut self, fx: &dyn Effects, turn: Turn, len: u32) -> u32 {
-        self.reading.entry(turn.who).or_default()[usize::from(turn.is_urgent)] += 1;
+        *self.reading.entry(turn.party).or_default() += 1;
         let most = fx.largest(turn.lane).map_or(len as usize, |most| most.saturating_sub(AROUND));
         (most.max(1) as u32).min(len)
     }
 
     /// Most bytes that present peers may make it hold.
     pub fn ceiling(&self) -> u64 {
-        let each = 2 * AHEAD * PIECE as usize + MAX_QUESTIONS * size_of::<(u32, BlobId, Question)>();
+        let each = AHEAD * PIECE as usize + MAX_QUESTIONS * size_of::<(u32, BlobId, Question)>();
         (self.askers.len() * (each + size_of::<(Lane, Asker)>())) as u64
     }
 }

@@ -476,6 +476,8 @@ impl Effects for Lanes {
     }
 }
 
+const HEAD: &[u8] = Role::Usual.head();
+const URGENT: &[u8] = Role::Urgent.head();
 const LIFE: Incarnation = Incarnation { epoch: 1, random: 1 };
 
 /// A node that has a blob of three chunks, and is asked on a lane.
@@ -543,7 +545,7 @@ fn each_question_has_one_answer() {
 
 #[test]
 fn who_does_not_keep_to_the_protocol_is_let_go() {
-    let mut node = Asked::new(&[1, 2]);
+    let mut node = Asked::new(&[1, 3]);
     node.exchange.drain(&mut node.fx);
     assert_eq!(node.fx.closed, [(node.lane, VIOLATION)]);
     let mut node = Asked::new(HEAD);
@@ -576,7 +578,7 @@ fn who_opens_lane_after_lane_has_no_more_read_for_him() {
 
 #[test]
 fn an_urgent_shelf_that_reads_nothing_holds_up_no_other_and_is_asked_again_when_it_has_caught_up() {
-    let mut node = Asked::new(HEAD);
+    let mut node = Asked::new(URGENT);
     let tickets = |node: &mut Asked| {
         let events = core::iter::from_fn(|| node.exchange.poll_event());
         Vec::from_iter(events.filter_map(|it| match it {
@@ -621,18 +623,39 @@ fn an_urgent_shelf_that_reads_nothing_holds_up_no_other_and_is_asked_again_when_
 fn a_shelf_that_is_not_urgent_takes_its_time_and_holds_up_none_that_is() {
     let mut node = Asked::new(HEAD);
     (0..2 * AHEAD as u32).for_each(|n| node.is_asked(n, want(1, 1)));
-    node.blob = BlobId([8; 32]);
+    let usual = core::mem::replace(&mut node.blob, BlobId([8; 32]));
+    node.lane = forge::lane(1, 0, KIND);
+    node.exchange.handle(Instant::ZERO, In::Opened(forge::peer(1, 1), node.lane, URGENT));
     node.exchange.command(Instant::ZERO, Command::ShareUrgently { shelf: 2, blob: node.blob, count: 3 });
     node.exchange.events.clear();
     node.is_asked(100, want(1, 1));
     assert!(matches!(node.exchange.poll_event(), Some(Event::Wanted { shelf: 2, .. })));
-    node.blob = BlobId([9; 32]);
+    // Nobody takes an urgent place for that.
+    node.blob = usual;
     node.is_asked(101, want(1, 1));
     node.exchange.handle_timeout(Instant::ZERO + 10 * MUTE);
     node.exchange.drain(&mut node.fx);
     let sent = Vec::from_iter(node.fx.sent.iter().map(|it| Frame::decode(it)));
     let lacks = |n, why| Ok(Frame::Answer(n, Answer::Lack(why)));
     assert_eq!(sent, [lacks(101, Why::NotHere), lacks(100, Why::Unreadable)]);
+}
+
+#[test]
+fn those_who_fill_the_places_of_one_role_take_none_of_the_other() {
+    for (crowd, other) in [(HEAD, URGENT), (URGENT, HEAD)] {
+        let mut node = Asked::new(other);
+        node.exchange.command(Instant::ZERO, Command::ShareUrgently { shelf: 2, blob: node.blob, count: 3 });
+        for n in 1..=65 {
+            let peer = forge::peer(n, 1);
+            node.lane = forge::lane(n, 0, KIND);
+            node.exchange.handle(Instant::ZERO, In::Up(peer, id(n as usize), LIFE));
+            node.exchange.handle(Instant::ZERO, In::Opened(peer, node.lane, crowd));
+            node.is_asked(0, want(1, 1));
+        }
+        node.exchange.handle(Instant::ZERO, In::Opened(forge::peer(2, 1), forge::lane(99, 0, KIND), other));
+        node.exchange.drain(&mut node.fx);
+        assert_eq!(node.fx.closed, [(node.lane, FULL)]);
+    }
 }
 
 #[test]
