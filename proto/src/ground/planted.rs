@@ -263,6 +263,8 @@ bugs! {
     BlankChosen: "a member is chosen to vote that cannot note the folds, and keeps that place",
     OldCopiesAwaited: "a full voter makes no room for its vote, as another one has a new copy since it was away",
     BlankLeads: "a leader that cannot note a fold stays, and a follower that lags fills its disk",
+    OldNoteWins: "a fold that was opened again counts as forgotten where its snapshot is missing",
+    OldEntryCounts: "a fold opens again on the word of a voter that has not heard that it was forgotten",
     NeedUnnoted: "a new voter counts as having a fold that it has not noted, as long as nobody has made a snapshot",
     FolderUnread: "a change of the voters is done while a member still reads which folds it has",
     GapEchoes: "two copies that lag pass the gap of a lost one to and fro",

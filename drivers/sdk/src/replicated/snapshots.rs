@@ -1,6 +1,7 @@
 //! The task that keeps one snapshot of each fold of a replicated log: it takes those of this node's folds, fetches what the copy says others
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
+mod forgetting;
 mod loads;
 mod recovery;
 
@@ -24,14 +25,15 @@ use net_shell::storage::state::StateError;
 use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::Rescue;
-use super::store::{Store, list_of};
+use super::store::{Found, Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Known, Shelf, Wish};
+use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
+use forgetting::Furthest;
 use loads::Load;
 pub(super) use recovery::set_aside;
 
@@ -81,6 +83,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         opened: mesh.rt().now(),
         tells,
         held: BTreeMap::new(),
+        furthest: Furthest::default(),
         lists: BTreeMap::new(),
         origins: BTreeMap::new(),
         inquiries: BTreeMap::new(),
@@ -110,7 +113,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
     shelf
 }
 
-/// What a copy holds of a fold whose snapshot it has lost.
+/// What a copy holds of a fold whose snapshot it has lost, or not got yet.
 fn lost(saved: &Saved) -> Saved {
     Saved { name: saved.name.clone(), through: 0, form: Form::Needed }
 }
@@ -196,6 +199,7 @@ struct Keeper {
     inquiries: BTreeMap<String, Inquiry>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
+    furthest: Furthest,
     /// The last one of which a part may have arrived.
     parts: BTreeMap<String, Saved>,
     /// Damaged snapshots that are still told of, until this time at most. Who heard that there is none would go on without their records.
@@ -253,11 +257,12 @@ impl Keeper {
 
     /// Finds the newest of each fold that is whole. `insists`: it fails if one cannot be read.
     async fn open(&mut self, insists: bool) -> Result<(), StateError> {
-        let (found, orphans) = self.store.list().await?;
+        let Found { entries, furthest, orphans } = self.store.list().await?;
+        self.furthest.found(furthest);
         if !orphans.is_empty() {
             drop(rt::spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
         }
-        for saved in found.into_iter().rev() {
+        for saved in entries.into_iter().rev() {
             // A newer one may be damaged, or cannot be read.
             let is_lost = self.held(&saved.name).is_some_and(|held| *held == lost(&saved));
             let may_stand_in = is_lost && saved.covers() > 0;
@@ -279,7 +284,7 @@ impl Keeper {
                     // The file stays for the next start: it may be whole, and the only one.
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
-                        self.hold(lost(&saved), None);
+                        self.miss(&saved);
                     }
                 },
                 Form::Needed | Form::Forgotten => self.hold(saved, None),
@@ -295,6 +300,8 @@ impl Keeper {
         for name in self.group.promised() {
             if !self.held.contains_key(&name) {
                 let form = Form::Blob { version: 0, id: BlobId([0; 32]) };
+                // It may have gone as far as the records do.
+                self.furthest.raise(&name, self.group.end());
                 self.lose(Saved { name: name.clone(), through: 0, form }).await;
                 // Nobody can be told which one it was.
                 self.remaking.remove(&name);
@@ -376,15 +383,16 @@ impl Keeper {
     }
 
     async fn remove_replaced(&mut self) {
+        let is_written = self.write_furthest().await.is_ok();
         for old in mem::take(&mut self.replaced) {
             let (file, held) = (self.store.file(&old), self.held(&old.name));
             if held.is_some_and(|held| self.store.file(held) == file) {
                 continue;
             }
-            // Without that note only a damaged file says at the next start that its fold is needed.
-            let note = lost(&old);
+            // Without those notes only a damaged file says at the next start that its fold is needed, and how far it had come.
+            let (note, is_further) = (lost(&old), held.is_some_and(|held| held.through < old.covers()));
             let is_noted = held != Some(&note) || self.store.write(&note, Vec::new()).await.is_ok();
-            if !is_noted || !self.store.is_removed(file).await {
+            if !is_noted || is_further && !is_written || !self.store.is_removed(file).await {
                 self.replaced.insert(old);
             }
         }
@@ -399,10 +407,16 @@ impl Keeper {
         }
     }
 
+    /// The copy has to do without this snapshot.
+    fn miss(&mut self, saved: &Saved) {
+        self.furthest.raise(&saved.name, saved.through);
+        self.hold(lost(saved), None);
+    }
+
     /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged or gone, and is fetched from other members");
-        self.hold(lost(&saved), None);
+        self.miss(&saved);
         if self.shelf.every.is_some() {
             self.shelf.call_for(&saved.name, true);
         }
@@ -457,40 +471,9 @@ impl Keeper {
 
     async fn asked(&mut self, ask: Ask) {
         match ask {
-            Ask::Need(name, too_many) => {
-                if self.held.len() >= MAX_FOLDS && !self.held.keys().take(MAX_FOLDS).any(|held| *held == name)
-                {
-                    tracing::warn!(fold = %name, "a replicated log has too many folds to keep records for this one");
-                    _ = too_many.try_send(());
-                    return;
-                }
-                let forgotten = self.held(&name).filter(|held| held.form == Form::Forgotten);
-                let through = forgotten.map_or(0, |forgotten| forgotten.through + 1);
-                if through > self.group.status().committed {
-                    // No snapshot could replace that note before the log has come so far.
-                    let group = self.group.clone();
-                    drop(rt::spawn(rt::timeout(AGAIN, async move { group.barrier().await })));
-                }
-                // It asks again and again while the disk is full, which may also have held up a note that it is forgotten.
-                self.own.retain(|own| own.name != name);
-                self.own.push(Saved { name, through, form: Form::Needed });
-            }
+            Ask::Need(name, too_many) => self.need(name, &too_many),
             Ask::Knows(name, answer) => _ = answer.try_send(self.knows(&name).await),
-            Ask::Forget(name, _)
-                if self.group.is_open_elsewhere(&name) && !net_proto::planted!(ForgottenInUse) =>
-            {
-                tracing::warn!(fold = %name, "a fold is not forgotten, as another member has it open: close it there first");
-            }
-            Ask::Forget(name, last) => {
-                // The note would take a place for good, and keep a name of events from ever beginning behind removed records.
-                // But an opening that was given up here may still offer a snapshot.
-                let was_opened = self.shelf.programs().version(&name).is_some();
-                if !was_opened && self.knows(&name).await != Known::Yes {
-                    return tracing::debug!(fold = %name, "a fold that is to be forgotten is not known");
-                }
-                let through = self.held(&name).map_or(0, |held| held.through).max(last);
-                self.own.push(Saved { name, through, form: Form::Forgotten });
-            }
+            Ask::Forget(name, last) => self.forget(name, last).await,
             Ask::Recover(_, done) if done.is_closed() => {}
             Ask::Recover(log, done) => {
                 if let Err(why) = Box::pin(self.recover(log, &done)).await {
@@ -564,17 +547,6 @@ impl Keeper {
                 self.shelf.wishes().retain(|wish| wish.name != name || wish.through() > progress.through());
                 self.call_again(&name);
             }
-        }
-    }
-
-    /// See [`Known`].
-    async fn knows(&self, name: &str) -> Known {
-        let Ok((offers, _)) = self.group.offers_now().await else { return Known::Yes };
-        let mut names = self.held.keys().chain(self.own.iter().chain(offers.keys()).map(|it| &it.name));
-        match names.any(|it| it == name) {
-            true => Known::Yes,
-            false if self.held.len() < MAX_FOLDS => Known::No,
-            false => Known::NoPlace,
         }
     }
 
@@ -771,7 +743,8 @@ impl Keeper {
             // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
             // for a new one: it may begin behind records that are gone, and only its snapshot says so.
             if saved.covers() > 0 && self.held(name).is_none() && self.group.status().folds.contains(name) {
-                notes.push(Saved { name: name.clone(), through: 0, form: Form::Needed });
+                self.furthest.raise(name, saved.through);
+                notes.push(lost(saved));
             }
             match (self.fetching.get(name), saved.form) {
                 (Some((saved, running)), _) => {
@@ -781,13 +754,14 @@ impl Keeper {
                 (None, Form::Blob { id, .. }) => {
                     self.fetch(saved, id, offers.get(saved).cloned().unwrap_or_default())
                 }
-                (None, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
+                (None, Form::Needed | Form::Forgotten) => notes.push(self.in_place_of(saved)),
             }
         }
         self.remove_parts().await;
         let answered = self.answer().await;
         for saved in notes {
             if self.is_better(&saved) {
+                self.write_furthest().await?;
                 self.store.write(&saved, Vec::new()).await?;
                 self.replace(saved, None).await;
             }
@@ -808,13 +782,6 @@ impl Keeper {
                 self.parts.insert(name, saved);
             }
         }
-    }
-
-    /// Whether a fold is open here, and does not wait for a majority to know of it.
-    fn is_in_use(&self, name: &String) -> bool {
-        self.shelf.is_open(name)
-            && self.group.status().folds.contains(name)
-            && !net_proto::planted!(ForgottenInUse)
     }
 
     fn fetch(&mut self, saved: &Saved, blob: BlobId, from: Vec<EntityId>) {

@@ -182,12 +182,12 @@ struct Compared {
     bound: Option<(Vec<EntityId>, u64)>,
 }
 
-fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
-    list.into_iter().flatten().find(|saved| saved.name == name).map_or(0, Saved::covers)
+fn entry<'a>(list: Option<&'a Vec<Saved>>, name: &str) -> Option<&'a Saved> {
+    list?.iter().find(|saved| saved.name == name)
 }
 
-fn form(list: Option<&Vec<Saved>>, name: &str) -> Option<Form> {
-    list?.iter().find(|saved| saved.name == name).map(|saved| saved.form)
+fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
+    entry(list, name).map_or(0, Saved::covers)
 }
 
 /// Whether a copy with this entry and this [gap](Snapshots::gap) *has* the fold: it could compute the state from its own disk alone.
@@ -429,14 +429,18 @@ impl Snapshots {
         self.compared.behind = self.behind(me, voters, witnesses);
         let Self { own, heard, known, fragile, gap, gaps, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
-        let is_forgotten = |name: &str| form(own, name) == Some(Form::Forgotten);
+        let is_forgotten = |name: &str| entry(own, name).is_some_and(|it| it.form == Form::Forgotten);
         known.retain(|name| !is_forgotten(name));
         for Saved { name, .. } in own.into_iter().chain(heard.values()).flatten() {
             if known.contains(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
                 continue;
             }
             let lists = voters.iter().map(|node| if *node == me { own } else { heard.get(node) });
-            let knowing = lists.filter(|list| form(*list, name).is_some_and(|it| it != Form::Forgotten));
+            // What is older than the note that opens a fold again would lose against the one that it was forgotten.
+            let note = entry(own, name).filter(|it| it.form == Form::Needed && !planted!(OldEntryCounts));
+            let counts =
+                |it: &&Saved| it.form != Form::Forgotten && note.is_none_or(|note| !note.replaces(it));
+            let knowing = lists.filter_map(|list| entry(list, name)).filter(counts);
             if 2 * knowing.count() > voters.len() {
                 known.insert(name.clone());
                 fragile.insert(name.clone());
@@ -583,6 +587,17 @@ mod tests {
         assert!(is_known(&mut all), "they have it on their disks");
         all.hold([saved(9, Form::Forgotten)].into());
         assert!(!is_known(&mut all));
+    }
+
+    #[test]
+    fn a_fold_that_is_opened_again_is_not_known_by_an_entry_from_before() {
+        let mut all = known(&[saved(10, Form::Needed)], &[]);
+        for (theirs, is_known) in [(blob(5, 1), false), (saved(0, Form::Needed), false), (blob(10, 1), true)]
+        {
+            all.hear(NODES[1], [theirs].into(), 0);
+            all.count(NODES[0], &NODES, &NODES);
+            assert_eq!(all.known.contains("sum"), is_known);
+        }
     }
 
     #[test]

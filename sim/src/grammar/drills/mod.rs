@@ -19,6 +19,7 @@ mod orders;
 mod outdated;
 mod readers;
 mod remains;
+mod reopened;
 mod returns;
 mod room;
 mod shift;
@@ -287,6 +288,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a voter steps aside, and one of two spares cannot note a state", unaware::spare),
     ("a full voter is needed whose list names the old copy of another one", unaware::old_copy),
     ("a leader cannot note a state while a voter with little room catches up", unaware::blank_leader),
+    ("an old note that a state is forgotten meets a damaged snapshot", reopened::damaged),
+    ("such a note meets a member whose snapshot is gone, or has not come", reopened::absent),
+    ("a state is opened again beside a voter that has missed its forgetting", reopened::outdated),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -36,7 +36,7 @@ pub(crate) async fn set_aside(
 ) -> Result<u64, LogError> {
     let (store, gone, end) = (Store::new(runtime.clone(), &folder, log), records.start - 1, records.end - 1);
     let all = async {
-        let (files, _) = store.list().await?;
+        let files = store.list().await?.entries;
         for name in promised.iter().filter(|name| files.iter().all(|saved| saved.name != **name)) {
             fold::set_aside(&*runtime, &folder, name, log, end).await?;
         }
@@ -247,7 +247,7 @@ impl Keeper {
     async fn strays(&mut self) -> Result<Vec<Saved>, String> {
         self.remove_replaced().await;
         let unlisted = |why| format!("its snapshots cannot be listed now ({why}): try again");
-        let (mut found, _) = self.store.list().await.map_err(unlisted)?;
+        let mut found = self.store.list().await.map_err(unlisted)?.entries;
         found
             .retain(|it| self.held(&it.name).is_none_or(|held| self.store.file(held) != self.store.file(it)));
         Ok(found)
@@ -303,6 +303,8 @@ impl Keeper {
                 self.replace(note, None).await;
             }
         }
+        self.furthest.end_at(last);
+        self.remove_replaced().await;
     }
 
     /// Holds the same state at a later position.
