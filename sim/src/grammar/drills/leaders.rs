@@ -165,6 +165,8 @@ pub(super) fn slow_and_chosen(crew: &mut Crew) -> Outcome {
     } else {
         crew.elects(1)?;
     }
+    // The first slow commit takes 0.9 s. Behind the end of another one it would count as hanging.
+    crew.world.run_for(WATCH / 2)?;
     crew.folder(1, RECORDS).worsen(0, &DiskFault::Slow(ms(300)));
     (0..3).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
     for _ in 0..120 {
