@@ -67,8 +67,9 @@ impl CipherSuite for Exporting {
         let mut file = lock(&self.file);
         // At once and in one piece: the capture that it is for may be read while the node runs.
         if let Some(Err(error)) = file.as_mut().map(|file| file.write_all(lines.as_bytes())) {
-            tracing::warn!(%error, "the export of keys ends here");
             *file = None;
+            drop(file);
+            tracing::warn!(%error, "the export of keys ends here");
         }
     }
 }

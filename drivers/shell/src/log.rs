@@ -872,10 +872,8 @@ impl Task {
         let mut state = lock(&self.shared.state);
         let mut news = state.is_full != is_full;
         state.is_full = is_full;
-        if state.error.is_none()
-            && let Some(why) = error
-        {
-            tracing::error!(%why, folder = ?self.shared.folder, "a log cannot be written any more");
+        let failure = error.filter(|_| state.error.is_none()).cloned();
+        if let Some(why) = &failure {
             let folder = self.shared.folder.clone().unwrap_or_default();
             state.error = Some(LogError::Files { folder, why: why.clone() });
             news = true;
@@ -897,10 +895,11 @@ impl Task {
                 Event::Opened { .. } => {}
             }
         }
-        if news {
-            let wakers = state.waiters.all();
-            drop(state);
-            wakers.wake();
+        let wakers = news.then(|| state.waiters.all());
+        drop(state);
+        wakers.into_iter().for_each(|wakers| wakers.wake());
+        if let Some(why) = failure {
+            tracing::error!(%why, folder = ?self.shared.folder, "a log cannot be written any more");
         }
         news
     }

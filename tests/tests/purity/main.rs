@@ -1,4 +1,6 @@
-//! `proto` is pure: nothing in its sources or its dependencies can reach the world.
+//! `proto` is pure: nothing in its sources or its dependencies can reach the world. And drivers hold no lock while they log.
+
+mod locks;
 
 use std::process::Command;
 

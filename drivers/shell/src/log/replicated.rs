@@ -1,5 +1,6 @@
 //! A log that several nodes keep. Callers and readers use it as any other; they meet its task at a desk.
 
+mod changes;
 mod gathering;
 mod task;
 mod wishes;

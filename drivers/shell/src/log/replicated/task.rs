@@ -12,11 +12,12 @@ use net_proto::lane::Member;
 use net_proto::log::Tail;
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{BACKLOG, Command, Event, Link, ReplicaPlane};
-use net_proto::replica::{Replicated, Stall, Status, Submission, Told};
+use net_proto::replica::{Replicated, Status, Submission, Told};
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
 
 use super::Replicating;
+use super::changes::Changes;
 use super::gathering::Gathering;
 use crate::apart::give_way;
 use crate::bell::lock;
@@ -351,35 +352,13 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return false };
         let mut has_news = !news.is_empty() || status != desk.status;
         has_news |= mem::replace(&mut desk.answered, self.asked) != self.asked;
-        let new_leader =
-            status.leader.filter(|_| (status.leader, status.term) != (desk.status.leader, desk.status.term));
-        let term = status.term;
         if status != desk.status {
             desk.since = self.shared.runtime.now();
-        }
-        match status.stall() {
-            Some(Stall::Full) if !desk.status.is_full => {
-                tracing::warn!(log = %self.how.name, "the disk of a replicated log is full");
-            }
-            Some(Stall::Hanging) if !desk.status.is_hanging => {
-                tracing::warn!(log = %self.how.name, "the disk of a replicated log hangs");
-            }
-            _ => {}
-        }
-        // Their receipts may have been dropped.
-        if status.unsure > desk.status.unsure {
-            let records = status.unsure - desk.status.unsure;
-            tracing::warn!(log = %self.how.name, records, "records that were not confirmed may be missing in a replicated log");
         }
         if let Some(runs) = self.copy.poll_aside() {
             desk.aside = runs;
         }
-        if status.is_current && mem::replace(&mut desk.warned, status.aside) < status.aside {
-            tracing::warn!(log = %self.how.name, records = status.aside, "records that this copy has not seen committed are set aside");
-        }
-        if let Some(positions) = status.damaged.first().filter(|_| desk.status.damaged.is_empty()) {
-            tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
-        }
+        let changes = Changes::between(&desk.status, &status, &mut desk.warned);
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
         (desk.end, desk.gone) = (self.copy.end(), self.copy.gone());
         if desk.status.is_current {
@@ -425,9 +404,7 @@ impl Task {
         if let Some(why) = failure {
             tracing::error!(%why, log = %self.how.name, "this node keeps a replicated log no longer");
         }
-        if let Some(leader) = new_leader {
-            tracing::info!(log = %self.how.name, %leader, term, "a replicated log has a leader");
-        }
+        changes.log(&self.how.name);
         has_news
     }
 }

@@ -1,0 +1,55 @@
+//! What is worth a line when the status of a replicated log changes. It is found under the callers' lock, and logged without: a subscriber
+//! may write to the very disk that hangs.
+
+use std::mem;
+use std::ops::Range;
+
+use net_proto::identity::EntityId;
+use net_proto::replica::{Stall, Status};
+
+pub(super) struct Changes {
+    is_full: bool,
+    hangs: bool,
+    /// So many more records are in doubt. Their receipts may have been dropped.
+    unsure: u64,
+    aside: Option<u64>,
+    damaged: Option<Range<u64>>,
+    /// With its term.
+    leader: Option<(EntityId, u64)>,
+}
+
+impl Changes {
+    /// `warned` is how many records were set aside when the copy was last current.
+    pub fn between(before: &Status, now: &Status, warned: &mut u64) -> Self {
+        let (stall, is_same_lead) = (now.stall(), (now.leader, now.term) == (before.leader, before.term));
+        Self {
+            is_full: stall == Some(Stall::Full) && !before.is_full,
+            hangs: stall == Some(Stall::Hanging) && !before.is_hanging,
+            unsure: now.unsure.saturating_sub(before.unsure),
+            aside: (now.is_current && mem::replace(warned, now.aside) < now.aside).then_some(now.aside),
+            damaged: now.damaged.first().filter(|_| before.damaged.is_empty()).cloned(),
+            leader: now.leader.filter(|_| !is_same_lead).map(|leader| (leader, now.term)),
+        }
+    }
+
+    pub fn log(self, log: &str) {
+        if self.is_full {
+            tracing::warn!(%log, "the disk of a replicated log is full");
+        }
+        if self.hangs {
+            tracing::warn!(%log, "the disk of a replicated log hangs");
+        }
+        if self.unsure > 0 {
+            tracing::warn!(%log, records = self.unsure, "records that were not confirmed may be missing in a replicated log");
+        }
+        if let Some(records) = self.aside {
+            tracing::warn!(%log, records, "records that this copy has not seen committed are set aside");
+        }
+        if let Some(positions) = self.damaged {
+            tracing::warn!(%log, ?positions, "records are damaged, and are taken from other members");
+        }
+        if let Some((leader, term)) = self.leader {
+            tracing::info!(%log, %leader, term, "a replicated log has a leader");
+        }
+    }
+}
