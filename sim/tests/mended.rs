@@ -791,11 +791,7 @@ fn a_fold_whose_snapshot_is_damaged_on_a_full_disk_stays_needed_when_another_one
     let log = all.log(0);
     let _db = all.on(0, async move { NetDb::on(&log).await.expect("it opens") });
     all.run_for(secs(1));
-    let (log, position) = (&file[..8], file.split('.').nth(2).unwrap());
-    assert_eq!(
-        counts(&all, 0),
-        [format!("{log}.count.0.needed"), format!("{log}.count.{position}.furthest")]
-    );
+    assert!(matches!(&counts(&all, 0)[..], [note] if note.ends_with(".needed")), "{:?}", counts(&all, 0));
 }
 
 /// As when a crash has come between the name of one and the removal of the other.
@@ -809,7 +805,7 @@ fn a_whole_snapshot_stays_if_a_newer_one_is_damaged() {
     all.start(0);
     all.open([0], |log| log.keep(KEEP));
     write(&mut all, 0, 1);
-    assert_eq!(counts(&all, 0), [file.clone(), format!("{}.count.16.furthest", newer[0])]);
+    assert_eq!(counts(&all, 0), [file]);
 }
 
 #[test]

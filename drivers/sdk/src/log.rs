@@ -57,6 +57,8 @@ use shelf::Shelf;
 
 /// Bytes that a log in memory keeps unless told otherwise.
 const MEMORY: u64 = 64 << 20;
+/// So long a log that is closed waits for its disk to note that folds are forgotten.
+const NOTING: Duration = Duration::from_secs(5);
 
 /// Says where a log is. Made by [`Log::folder`] and [`Log::memory`].
 #[derive(Clone, Debug)]
@@ -312,7 +314,19 @@ impl Log {
 
     /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again. If the disk is
     /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
+    ///
+    /// A replicated log first takes up to 5 s to note which folds were [forgotten](Self::forget_fold).
     pub async fn close(&self) {
+        if let Some((shelf, runtime)) =
+            self.shelf().filter(|it| it.has_forgotten()).cloned().zip(rt::current())
+        {
+            let log = self.inner.clone();
+            _ = rt::spawn_on(runtime, async move {
+                _ = rt::timeout(NOTING, shelf.settled()).await;
+                log.close().await;
+            })
+            .await;
+        }
         self.inner.close().await;
     }
 }

@@ -77,7 +77,6 @@ use net_shell::wait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::log::shelf::Ask;
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
@@ -451,12 +450,12 @@ impl Log {
     /// a [gap](FoldError::Gap). The other members of a replicated log hear of it, and drop its snapshots. But while one that this node can
     /// talk to has the fold open, only this node's own claim ends, with a warning: `status().folds` goes on showing the fold.
     /// It also comes back if a member has a snapshot with records that this copy lacks, and stays if this member has not heard of it yet: so wait for `latest` first.
-    /// While it is open on this node, this only warns.
+    /// While it is open on this node, this only warns. The note of it is written a moment later: [`Self::close`] waits for that, and a log that is just dropped does not.
     pub fn forget_fold(&self, name: &str) {
         if self.follower(name).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(name)) {
             return tracing::warn!(fold = name, "a fold is not forgotten, as it is open: close it first");
         }
-        self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.inner().reached())));
+        self.shelf().inspect(|shelf| shelf.forget(name, self.inner().reached()));
         self.let_go(name);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -99,6 +99,8 @@ pub(crate) struct Shelf {
     pub opener: Arc<async_lock::Mutex<Option<(Opening, Settings)>>>,
     /// By such a name: held by who appends its events.
     pub turns: Arc<Mutex<BTreeMap<String, Arc<async_lock::Mutex<()>>>>>,
+    /// The program has forgotten a fold. The status may not show that yet.
+    pub has_forgotten: Arc<AtomicBool>,
     /// By the name of the fold.
     pub calls: Arc<Mutex<BTreeMap<String, Call>>>,
     /// What other members wait for.
@@ -329,11 +331,32 @@ impl Shelf {
         answered.recv().await.is_ok()
     }
 
+    /// See [`Ask::Forget`].
+    pub fn forget(&self, name: &str, last: u64) {
+        self.programs().forgets(name);
+        self.has_forgotten.store(true, Ordering::Relaxed);
+        self.ask(Ask::Forget(name.into(), last));
+    }
+
+    /// Whether [`Self::settled`] may have to wait.
+    pub fn has_forgotten(&self) -> bool {
+        self.has_forgotten.load(Ordering::Relaxed) && !net_proto::planted!(ForgettingOvertaken)
+    }
+
+    /// Waits until the disk has had its turn with all that was asked, and the copy has told the others what came of it.
+    pub async fn settled(&self) {
+        self.affirms(Ask::Flush).await;
+        _ = self.group.offers_now().await;
+    }
+
     /// Waits until a majority of the voters keeps the records for this fold. False: the log has too many folds for that.
     pub async fn need(&self, name: &str) -> Result<bool, LogError> {
         loop {
             let (tells, too_many) = async_channel::bounded(1);
             self.ask(Ask::Need(name.into(), tells));
+            if self.has_forgotten() {
+                self.settled().await;
+            }
             let is_in_vain = async {
                 let is_in_vain = too_many.recv().await.is_ok();
                 if !is_in_vain {
@@ -422,7 +445,7 @@ impl Shelf {
     /// disks may refuse the snapshot, or the state fit none.
     pub async fn secure(&self, name: &str) {
         let secured = async {
-            // That of a fold which was forgotten has to go further than the log had come by then.
+            // The disk may refuse it, or the note that the fold is needed again.
             while !self.cover_gone(name).await {
                 rt::sleep(AGAIN).await;
             }

@@ -374,7 +374,7 @@ impl Keeper {
         if !reading.is_early && (is_fragile || !has_snapshot && (self.shelf.every.is_some() || is_first)) {
             // For those that were removed meanwhile.
             self.catch_up(reading, age, self.log.barrier().await?).await?;
-            // Only a snapshot behind its end takes the place of a note that the name is needed again.
+            // The one that it has offered may have lost against the note that the name is forgotten, and the next has to go further.
             let hidden = is_fragile.then(|| self.shelf.group.hides(reading.at, reading.at).now_or_never());
             if let Some(further) = hidden {
                 self.pass_hidden(reading, further.unwrap_or(reading.at));

@@ -25,7 +25,7 @@ use net_shell::storage::state::StateError;
 use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::Rescue;
-use super::store::{Found, Store, list_of};
+use super::store::{Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
@@ -33,7 +33,6 @@ use crate::log::programs::Question;
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
-use forgetting::Furthest;
 use loads::Load;
 pub(super) use recovery::set_aside;
 
@@ -66,6 +65,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         round,
         at_leader,
         opener: Arc::default(),
+        has_forgotten: Arc::default(),
         turns,
         calls,
         wishes,
@@ -83,7 +83,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         opened: mesh.rt().now(),
         tells,
         held: BTreeMap::new(),
-        furthest: Furthest::default(),
         lists: BTreeMap::new(),
         origins: BTreeMap::new(),
         inquiries: BTreeMap::new(),
@@ -111,11 +110,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         wishes.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }));
     shelf
-}
-
-/// What a copy holds of a fold whose snapshot it has lost, or not got yet.
-fn lost(saved: &Saved) -> Saved {
-    Saved { name: saved.name.clone(), through: 0, form: Form::Needed }
 }
 
 /// As it is passed on: without the number of a copy, equal states are one blob on all members. `None`: it is too large.
@@ -199,7 +193,6 @@ struct Keeper {
     inquiries: BTreeMap<String, Inquiry>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
-    furthest: Furthest,
     /// The last one of which a part may have arrived.
     parts: BTreeMap<String, Saved>,
     /// Damaged snapshots that are still told of, until this time at most. Who heard that there is none would go on without their records.
@@ -257,14 +250,13 @@ impl Keeper {
 
     /// Finds the newest of each fold that is whole. `insists`: it fails if one cannot be read.
     async fn open(&mut self, insists: bool) -> Result<(), StateError> {
-        let Found { entries, furthest, orphans } = self.store.list().await?;
-        self.furthest.found(furthest);
+        let (found, orphans) = self.store.list().await?;
         if !orphans.is_empty() {
             drop(rt::spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
         }
-        for saved in entries.into_iter().rev() {
+        for saved in found.into_iter().rev() {
             // A newer one may be damaged, or cannot be read.
-            let is_lost = self.held(&saved.name).is_some_and(|held| *held == lost(&saved));
+            let is_lost = self.held(&saved.name).is_some_and(|held| *held == saved.note());
             let may_stand_in = is_lost && saved.covers() > 0;
             match saved.form {
                 _ if self
@@ -276,7 +268,7 @@ impl Keeper {
                 }
                 Form::Blob { version, .. } => match self.store.load(&saved).await {
                     Ok(Some((_, list))) => {
-                        self.replaced.extend(is_lost.then(|| lost(&saved)));
+                        self.replaced.extend(is_lost.then(|| saved.note()));
                         self.hold(Saved { form: Form::Blob { version, id: list.id() }, ..saved }, Some(list))
                     }
                     Ok(None) => self.lose(saved).await,
@@ -284,7 +276,7 @@ impl Keeper {
                     // The file stays for the next start: it may be whole, and the only one.
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
-                        self.miss(&saved);
+                        self.hold(saved.note(), None);
                     }
                 },
                 Form::Needed | Form::Forgotten => self.hold(saved, None),
@@ -297,14 +289,13 @@ impl Keeper {
 
     /// A snapshot whose file is gone counts as damaged. The copy still votes, and may be the only one of a majority that knows of its fold.
     async fn miss_lost_files(&mut self) {
-        for name in self.group.promised() {
-            if !self.held.contains_key(&name) {
+        for note in self.group.promised() {
+            if self.held(&note.name).is_none_or(|held| held.generation < note.generation) {
                 let form = Form::Blob { version: 0, id: BlobId([0; 32]) };
-                // It may have gone as far as the records do.
-                self.furthest.raise(&name, self.group.end());
-                self.lose(Saved { name: name.clone(), through: 0, form }).await;
+                self.replaced.extend(self.held(&note.name).cloned());
+                self.lose(Saved { form, ..note.clone() }).await;
                 // Nobody can be told which one it was.
-                self.remaking.remove(&name);
+                self.remaking.remove(&note.name);
             }
         }
     }
@@ -320,7 +311,8 @@ impl Keeper {
 
     /// The same for a snapshot of another member. The copy offers one of an older program only if what is held does not reach its records.
     fn is_wanted(&self, saved: &Saved) -> bool {
-        let goes_further = self.held(&saved.name).is_some_and(|held| held.through < saved.covers());
+        let held = self.held(&saved.name).filter(|held| held.generation == saved.generation);
+        let goes_further = held.is_some_and(|held| held.through < saved.covers());
         self.is_better(saved) || goes_further && self.offers.contains_key(saved)
     }
 
@@ -383,16 +375,15 @@ impl Keeper {
     }
 
     async fn remove_replaced(&mut self) {
-        let is_written = self.write_furthest().await.is_ok();
         for old in mem::take(&mut self.replaced) {
             let (file, held) = (self.store.file(&old), self.held(&old.name));
             if held.is_some_and(|held| self.store.file(held) == file) {
                 continue;
             }
-            // Without those notes only a damaged file says at the next start that its fold is needed, and how far it had come.
-            let (note, is_further) = (lost(&old), held.is_some_and(|held| held.through < old.covers()));
+            // Without that note only a damaged file says at the next start that its fold is needed.
+            let note = old.note();
             let is_noted = held != Some(&note) || self.store.write(&note, Vec::new()).await.is_ok();
-            if !is_noted || is_further && !is_written || !self.store.is_removed(file).await {
+            if !is_noted || !self.store.is_removed(file).await {
                 self.replaced.insert(old);
             }
         }
@@ -407,16 +398,10 @@ impl Keeper {
         }
     }
 
-    /// The copy has to do without this snapshot.
-    fn miss(&mut self, saved: &Saved) {
-        self.furthest.raise(&saved.name, saved.through);
-        self.hold(lost(saved), None);
-    }
-
     /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged or gone, and is fetched from other members");
-        self.miss(&saved);
+        self.hold(saved.note(), None);
         if self.shelf.every.is_some() {
             self.shelf.call_for(&saved.name, true);
         }
@@ -527,6 +512,8 @@ impl Keeper {
                     piece => _ = answer.try_send((id, piece.ok().flatten())),
                 }
             }
+            // The last one of a fold that was dropped would bring it back.
+            Ask::Offer(name, ..) if self.shelf.programs().is_forgotten(&name) => {}
             Ask::Offer(name, snapshot, is_awaited, done) => {
                 let progress = snapshot.progress.clone();
                 let is_reached = |wish: &&Wish| wish.name == name && wish.through() <= progress.through();
@@ -564,7 +551,8 @@ impl Keeper {
         let Some(version) = self.rank_among_others(&name, &origin, version, is_taken_back).await else {
             return;
         };
-        let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
+        let generation = self.generation_of(&name, through);
+        let saved = Saved { name, generation, through, form: Form::Blob { version, id: list.id() } };
         if !self.is_better(&saved) {
             return;
         }
@@ -732,7 +720,9 @@ impl Keeper {
         for (name, mut saved) in best {
             // Who said so had not heard this member. What is held here may soon be the only snapshot.
             if saved.form == Form::Forgotten && self.is_in_use(name) {
-                let objection = objections.remove(saved).unwrap_or_else(|| Rescue::own(&self.shelf, saved));
+                let objection = objections
+                    .remove(saved)
+                    .unwrap_or_else(|| Rescue::own(&self.shelf, name, self.end_of(name, saved.through)));
                 self.objections.insert(saved.clone(), objection);
                 // That takes a commit, which may wait for this copy, and this for a snapshot.
                 let Some(next) = offers.keys().rfind(|it| it.name == *name && it.covers() > 0) else {
@@ -742,11 +732,17 @@ impl Keeper {
             }
             // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
             // for a new one: it may begin behind records that are gone, and only its snapshot says so.
-            if saved.covers() > 0 && self.held(name).is_none() && self.group.status().folds.contains(name) {
-                self.furthest.raise(name, saved.through);
-                notes.push(lost(saved));
+            let is_unnoted = match self.held(name) {
+                Some(held) => held.generation < saved.generation,
+                None => self.group.status().folds.contains(name),
+            };
+            if saved.covers() > 0 && is_unnoted {
+                notes.push(saved.note());
             }
             match (self.fetching.get(name), saved.form) {
+                (Some(_), Form::Forgotten) if net_proto::planted!(FetchHidesNote) => {}
+                // Also during a fetch, which it ends.
+                (_, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
                 (Some((saved, running)), _) => {
                     let from = offers.get(saved).cloned().unwrap_or_default();
                     self.port.tell(Command::From { shelf: running.on.shelf, from });
@@ -754,14 +750,12 @@ impl Keeper {
                 (None, Form::Blob { id, .. }) => {
                     self.fetch(saved, id, offers.get(saved).cloned().unwrap_or_default())
                 }
-                (None, Form::Needed | Form::Forgotten) => notes.push(self.in_place_of(saved)),
             }
         }
         self.remove_parts().await;
         let answered = self.answer().await;
         for saved in notes {
             if self.is_better(&saved) {
-                self.write_furthest().await?;
                 self.store.write(&saved, Vec::new()).await?;
                 self.replace(saved, None).await;
             }
@@ -775,9 +769,10 @@ impl Keeper {
     async fn remove_parts(&mut self) {
         for (name, saved) in mem::take(&mut self.parts) {
             let is_overtaken = !self.fetching.contains_key(&name)
-                && self
-                    .held(&name)
-                    .is_some_and(|held| held.through >= saved.through && !saved.replaces(held));
+                && self.held(&name).is_some_and(|held| {
+                    (held.generation, held.through) >= (saved.generation, saved.through)
+                        && !saved.replaces(held)
+                });
             if !is_overtaken || !self.store.is_removed(self.store.part(&name, true)).await {
                 self.parts.insert(name, saved);
             }

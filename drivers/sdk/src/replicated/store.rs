@@ -26,17 +26,6 @@ pub(super) fn list_of(bytes: &[u8]) -> Option<List> {
     bytes.chunks(CHUNK).all(|chunk| list.add(chunk)).then_some(list)
 }
 
-/// What the folder of a copy has.
-#[derive(Default)]
-pub(super) struct Found {
-    /// By name, the newest of each fold last; of ids only the first bytes.
-    pub entries: Vec<Saved>,
-    /// The folds and positions that [such files](Store::furthest) name.
-    pub furthest: Vec<(String, u64)>,
-    /// Files that lay beside other ones of the log: those may be put back.
-    pub orphans: Vec<String>,
-}
-
 /// The folder with the snapshots of one copy. It is open only while it is used.
 #[derive(Clone)]
 pub(super) struct Store {
@@ -60,17 +49,6 @@ impl Store {
         format!("{:08x}.{name}.{}", self.log, if is_fetched { "part" } else { "new" })
     }
 
-    /// The empty file which says that a fold had a snapshot up to this position.
-    pub fn furthest(&self, name: &str, position: u64) -> String {
-        format!("{:08x}.{name}.{position:x}.furthest", self.log)
-    }
-
-    fn furthest_in(&self, file: &str) -> Option<(String, u64)> {
-        let [_, name, position, _] = file.split('.').collect::<Vec<_>>()[..] else { return None };
-        let position = u64::from_str_radix(position, 16).ok()?;
-        (self.furthest(name, position) == file).then(|| (name.into(), position))
-    }
-
     fn parse(&self, file: &str) -> Option<Saved> {
         Saved::in_file(file).filter(|(log, _)| *log == self.log).map(|(_, saved)| saved)
     }
@@ -92,21 +70,21 @@ impl Store {
         Ok(last)
     }
 
-    /// What is of no use is removed; parts stay, for the next fetch.
-    pub async fn list(&self) -> Result<Found, StateError> {
-        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Found::default()) };
-        let (mut found, own) = (Found::default(), format!("{:08x}.", self.log));
+    /// What the folder has, by name, the newest of each last; of ids only the first bytes. What is of no use is removed; parts stay, for the next fetch.
+    /// So do the files that lay beside other ones of the log, which are named second: those may be put back.
+    pub async fn list(&self) -> Result<(Vec<Saved>, Vec<String>), StateError> {
+        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Default::default()) };
+        let (mut found, mut orphans, own) = (Vec::new(), Vec::new(), format!("{:08x}.", self.log));
         for file in files {
-            match (self.parse(&file), self.furthest_in(&file)) {
-                (Some(saved), _) => found.entries.push(saved),
-                (_, Some(furthest)) => found.furthest.push(furthest),
-                _ if self.fetched_in(&file).is_some() => {}
-                _ if !file.starts_with(&own) => found.orphans.push(file),
-                _ => self.remove(file).await,
+            match self.parse(&file) {
+                Some(saved) => found.push(saved),
+                None if self.fetched_in(&file).is_some() => {}
+                None if !file.starts_with(&own) => orphans.push(file),
+                None => self.remove(file).await,
             }
         }
-        found.entries.sort_unstable();
-        Ok(found)
+        found.sort_unstable();
+        Ok((found, orphans))
     }
 
     /// The folds of which a fetch has left something.
@@ -147,7 +125,7 @@ impl Store {
         let Form::Blob { version, .. } = saved.form else { return Ok(None) };
         Ok(checked.await.ok().flatten().filter(|(snapshot, list)| {
             let (through, form) = (snapshot.progress.through(), Form::Blob { version, id: list.id() });
-            self.file(&Saved { name: saved.name.clone(), through, form }) == file
+            self.file(&Saved { through, form, ..saved.clone() }) == file
         }))
     }
 
@@ -167,16 +145,11 @@ impl Store {
         Ok(chunk.get(part).filter(|_| list.is(item, &chunk)).map(Vec::from))
     }
 
-    /// Makes a file whose name says all.
-    pub async fn make_empty(&self, file: &str) -> Result<(), StateError> {
-        self.run([open(file)]).await.map(drop)
-    }
-
     /// Makes a file. It has its name when it is durable.
     pub async fn write(&self, saved: &Saved, data: Vec<u8>) -> Result<(), StateError> {
         let (file, len) = (self.part(&saved.name, false), data.len() as u64);
         if len == 0 {
-            return self.make_empty(&self.file(saved)).await;
+            return self.len(&self.file(saved)).await.map(drop);
         }
         let write = StoreOp::Write { file: file.clone(), offset: 0, data };
         let rename = StoreOp::Rename { from: file.clone(), to: self.file(saved) };

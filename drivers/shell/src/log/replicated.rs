@@ -108,7 +108,7 @@ pub(super) struct Desk {
     /// Position of the last record in the files, committed or not.
     end: u64,
     /// See [`Group::promised`].
-    promised: Vec<String>,
+    promised: Vec<Saved>,
     /// See [`Group::gone`].
     gone: u64,
     /// Readers may have come so far before the copy was opened; 0 once it is known to have all that they saw.
@@ -302,7 +302,7 @@ impl Group {
     }
 
     /// The folds for which the copy had promised to keep records when it was opened.
-    pub fn promised(&self) -> Vec<String> {
+    pub fn promised(&self) -> Vec<Saved> {
         lock(&self.0.state).desk.as_ref().map(|desk| desk.promised.clone()).unwrap_or_default()
     }
 
@@ -500,7 +500,7 @@ impl Log {
         planes: Arc<Planes<Builtin>>,
         folder: &Path,
         how: Replicating,
-        found: impl Fn(u64, Range<u64>, Vec<String>) -> F,
+        found: impl Fn(u64, Range<u64>, Vec<Saved>) -> F,
     ) -> Result<(Self, Group), LogError> {
         let name = folder.display().to_string();
         let mut storage = runtime

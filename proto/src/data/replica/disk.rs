@@ -1,7 +1,6 @@
 //! A replica's records: in the files of a log, and the newest ones in memory.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::{iter, mem};
@@ -76,10 +75,13 @@ impl Summary {
     }
 }
 
-/// The names in a mark [`FOLDS`].
-pub(super) fn folds_in(mark: Option<&[u8]>) -> Vec<String> {
-    let names = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default();
-    names.split(' ').filter(|name| Saved::is_name(name)).map(String::from).collect()
+/// What a mark [`FOLDS`] says is needed.
+pub(super) fn folds_in(mark: Option<&[u8]>) -> impl Iterator<Item = Saved> {
+    let words = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default().split(' ');
+    words.filter_map(|word| {
+        let (name, generation) = word.split_once('.').unwrap_or((word, "0"));
+        Saved::is_name(name).then_some(Saved::needed(name, generation.parse().ok()?))
+    })
 }
 
 /// The positions in a mark [`EARLIER`].
@@ -669,6 +671,7 @@ fn need(write: &Write, keeps_all: bool) -> u64 {
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeMap;
+    use alloc::string::String;
 
     use super::*;
     use crate::log::Sizes;

@@ -29,7 +29,7 @@ impl Missing {
         let log = inspector.reached().map(|(log, _)| log as u32);
         let held = snapshots.iter().filter_map(|file| Saved::in_file(file));
         let held = Vec::from_iter(held.filter(|(its, _)| Some(*its) == log).map(|(_, saved)| saved.name));
-        let mut folds = folds_in(inspector.marked(FOLDS));
+        let mut folds = Vec::from_iter(folds_in(inspector.marked(FOLDS)).map(|it| it.name));
         folds.retain(|name| !held.contains(name));
         Self { records: records.filter(|it| !it.is_empty()), folds }
     }

@@ -23,7 +23,9 @@ const MISSES: u8 = 4;
 pub struct Saved {
     /// The fold's name: 1 to 64 letters, digits, `-` and `_`.
     pub name: String,
-    /// Position of the last record in the snapshot. Without one it only says what is newer.
+    /// How often the fold was opened again after it had been forgotten. Nothing of an earlier generation counts against a later one.
+    pub generation: u32,
+    /// Position of the last record in the snapshot; or the last one that the log had when the fold was forgotten.
     pub through: u64,
     /// What there is.
     pub form: Form,
@@ -52,7 +54,24 @@ impl Saved {
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
     }
 
-    /// Its file in the folder [`SNAPSHOTS`] of a copy, if the number of that one's files ends with `log`. The name has room for three bytes of an id.
+    /// That a fold needs all records.
+    pub fn needed(name: &str, generation: u32) -> Self {
+        Self { name: name.into(), generation, through: 0, form: Form::Needed }
+    }
+
+    /// What a copy holds in its place that has lost this snapshot, or has not got it yet.
+    #[must_use]
+    pub fn note(&self) -> Self {
+        Self::needed(&self.name, if planted!(OldNoteWins) { 0 } else { self.generation })
+    }
+
+    /// The generation in which the fold is used from now on.
+    pub const fn next_generation(&self) -> u32 {
+        self.generation.saturating_add(matches!(self.form, Form::Forgotten) as u32)
+    }
+
+    /// Its file in the folder [`SNAPSHOTS`] of a copy, if the number of that one's files ends with `log`. The name has room for three bytes of an id,
+    /// and for 15 digits of position and generation.
     pub fn file(&self, log: u32) -> String {
         let form = match self.form {
             Form::Needed => "needed".into(),
@@ -61,12 +80,14 @@ impl Saved {
             }
             Form::Forgotten => "forgotten".into(),
         };
-        format!("{log:08x}.{}.{:x}.{form}", self.name, self.through)
+        let generation = if self.generation > 0 { format!("{:x}_", self.generation) } else { String::new() };
+        format!("{log:08x}.{}.{:x}.{generation}{form}", self.name, self.through)
     }
 
     /// What has such a [file](Self::file), and the number that was given for that. The rest of an id is zeros.
     pub fn in_file(file: &str) -> Option<(u32, Self)> {
         let [log, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
+        let (generation, form) = form.split_once('_').unwrap_or(("0", form));
         let form = match form.split_once('-') {
             Some((version, first)) => {
                 let mut id = BlobId([0; 32]);
@@ -76,7 +97,9 @@ impl Saved {
             None if form == "needed" => Form::Needed,
             None => Form::Forgotten,
         };
-        let saved = Self { name: name.into(), through: u64::from_str_radix(through, 16).ok()?, form };
+        let (generation, through) =
+            (u32::from_str_radix(generation, 16).ok()?, u64::from_str_radix(through, 16).ok()?);
+        let saved = Self { name: name.into(), generation, through, form };
         let log = u32::from_str_radix(log, 16).ok()?;
         (Self::is_name(name) && saved.file(log) == file).then_some((log, saved))
     }
@@ -87,7 +110,8 @@ impl Saved {
             (self.form, other.form),
             (Form::Blob { version, .. }, Form::Blob { version: theirs, .. }) if version < theirs
         );
-        !is_older && (self.through, self.form) > (other.through, other.form)
+        let is_further = !is_older && (self.through, self.form) > (other.through, other.form);
+        if self.generation == other.generation { is_further } else { self.generation > other.generation }
     }
 
     /// The last position for which it stands in; 0 if it is no snapshot.
@@ -147,8 +171,8 @@ pub(super) struct Snapshots {
     heard: BTreeMap<EntityId, Vec<Saved>>,
     /// What members said last that it cannot talk to any more.
     away: BTreeMap<EntityId, Vec<Saved>>,
-    /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten.
-    known: BTreeSet<String>,
+    /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten or in a later generation.
+    known: BTreeMap<String, u32>,
     /// Those of them which no majority was seen to [have](has) yet.
     fragile: BTreeSet<String>,
     /// See [`Self::gap`]; and what the others say of themselves.
@@ -186,8 +210,14 @@ fn entry<'a>(list: Option<&'a Vec<Saved>>, name: &str) -> Option<&'a Saved> {
     list?.iter().find(|saved| saved.name == name)
 }
 
-fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
-    entry(list, name).map_or(0, Saved::covers)
+/// The entry of a list for the same fold, unless it is of an earlier generation.
+fn peer_of<'a>(list: Option<&'a Vec<Saved>>, saved: &Saved) -> Option<&'a Saved> {
+    entry(list, &saved.name).filter(|it| it.generation >= saved.generation || planted!(OldEntryCounts))
+}
+
+/// How far that goes.
+fn covered(list: Option<&Vec<Saved>>, saved: &Saved) -> u64 {
+    peer_of(list, saved).map_or(0, Saved::covers)
 }
 
 /// Whether a copy with this entry and this [gap](Snapshots::gap) *has* the fold: it could compute the state from its own disk alone.
@@ -195,9 +225,12 @@ fn has(saved: &Saved, gap: Option<&u64>) -> bool {
     saved.form != Form::Forgotten && saved.covers() >= gap.copied().unwrap_or(0)
 }
 
-/// Whether a copy with this list would remove the records that such an entry needs, as if there were no fold.
+/// Whether a copy with this list would remove the records that such an entry needs, as if there were no fold; or would once it hears an old note.
 fn is_unnoted(saved: &Saved, list: &BTreeMap<&String, &Saved>) -> bool {
-    let is_over = |held: &&Saved| held.form == Form::Forgotten && saved.replaces(held);
+    let is_over = |held: &&Saved| {
+        held.form == Form::Forgotten && saved.replaces(held)
+            || held.generation < saved.generation && !planted!(OldEntryCounts)
+    };
     saved.form != Form::Forgotten && list.get(&saved.name).map_or(list.len() < MAX_FOLDS, is_over)
 }
 
@@ -215,7 +248,7 @@ impl Snapshots {
     }
 
     pub fn known(&self) -> impl Iterator<Item = &String> {
-        self.known.iter()
+        self.known.keys()
     }
 
     pub fn fragile(&self) -> impl Iterator<Item = &String> {
@@ -299,7 +332,9 @@ impl Snapshots {
             let same = own.get(&saved.name);
             if same.map_or(own.len() < MAX_FOLDS, |own| saved.replaces(own)) {
                 better.push((node, saved.clone()));
-            } else if same.is_some_and(|own| (1..saved.covers()).contains(&own.covers())) {
+            } else if same.is_some_and(|own| {
+                own.generation == saved.generation && (1..saved.covers()).contains(&own.covers())
+            }) {
                 older.push((node, saved.clone()));
             }
         }
@@ -312,6 +347,9 @@ impl Snapshots {
         had.for_each(|(node, saved)| *entries.entry(saved).or_default() |= self.heard.contains_key(node));
         let shortest_of = |list: &BTreeMap<&String, &Saved>| {
             let covered = entries.iter().filter_map(|(saved, is_there)| match list.get(&saved.name) {
+                Some(held) if held.generation != saved.generation => {
+                    (held.generation < saved.generation).then_some(0)
+                }
                 Some(held) => (held.form != Form::Forgotten || saved.replaces(held)).then(|| held.covers()),
                 // One that is away may have died in the first opening.
                 None => (list.len() < MAX_FOLDS && *is_there).then_some(0),
@@ -325,10 +363,18 @@ impl Snapshots {
         }
         let all = self.heard.values().chain(self.away.values()).flatten();
         uncovered.extend(all.clone().filter_map(|saved| match own.get(&saved.name) {
+            Some(own) if own.generation != saved.generation => {
+                (own.generation < saved.generation).then(|| 1..=saved.covers())
+            }
             Some(own) => (own.through < saved.covers()).then(|| own.covers() + 1..=saved.covers()),
             None => (own.len() < MAX_FOLDS).then(|| 1..=saved.covers()),
         }));
-        newer.extend(all.filter(|it| own.get(&it.name).is_some_and(|own| own.rank() < it.rank())).cloned());
+        newer.extend(
+            all.filter(|it| {
+                own.get(&it.name).is_some_and(|own| own.generation <= it.generation && own.rank() < it.rank())
+            })
+            .cloned(),
+        );
     }
 
     /// Whether this copy needs the snapshot of another member to do without the records up to `gone`.
@@ -378,7 +424,7 @@ impl Snapshots {
         let older = self.compared.older.iter().map(|(node, saved)| (*node, saved));
         let older = older.filter(move |(_, saved)| {
             saved.covers() >= gone
-                && covered(self.own.as_ref(), &saved.name) < gone
+                && covered(self.own.as_ref(), saved) < gone
                 && !self.better().any(|(node, other)| {
                     other.name == saved.name && other.covers() >= gone && !unawaited.contains(&node)
                 })
@@ -396,7 +442,7 @@ impl Snapshots {
     pub fn offers(&self, applied: u64, gone: u64, unawaited: &[EntityId]) -> Offers {
         let mut offers = Offers::new();
         for (node, saved) in self.wanted(gone, unawaited) {
-            if saved.covers() <= applied || covered(self.own.as_ref(), &saved.name) < gone {
+            if saved.covers() <= applied || covered(self.own.as_ref(), saved) < gone {
                 offers.entry(saved.clone()).or_default().push(node);
             }
         }
@@ -405,13 +451,13 @@ impl Snapshots {
 
     /// The snapshots of others that would let this copy remove more of its records up to `applied`, however far ahead they are.
     pub fn for_room(&self, applied: u64) -> impl Iterator<Item = (EntityId, &Saved)> {
-        self.better().filter(move |(_, saved)| covered(self.own.as_ref(), &saved.name) < applied)
+        self.better().filter(move |(_, saved)| covered(self.own.as_ref(), saved) < applied)
     }
 
     /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have; but for what
     /// only the `unawaited` hold.
     pub fn cover(&self, position: u64, leader: &EntityId, unawaited: &[EntityId]) -> bool {
-        let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
+        let lacks = |saved: &Saved| covered(self.own.as_ref(), saved) < saved.covers().min(position);
         self.own.is_some()
             && self.heard.contains_key(leader)
             && !self
@@ -430,29 +476,32 @@ impl Snapshots {
         let Self { own, heard, known, fragile, gap, gaps, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| entry(own, name).is_some_and(|it| it.form == Form::Forgotten);
-        known.retain(|name| !is_forgotten(name));
-        for Saved { name, .. } in own.into_iter().chain(heard.values()).flatten() {
-            if known.contains(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
+        let is_over = |name: &str, generation| {
+            is_forgotten(name) || entry(own, name).is_some_and(|it| it.generation > generation)
+        };
+        known.retain(|name, generation| !is_over(name, *generation));
+        let all = || own.into_iter().chain(heard.values());
+        for name in all().flatten().map(|it| &it.name) {
+            if known.contains_key(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
                 continue;
             }
+            let Some(newest) = all().filter_map(|list| entry(Some(list), name)).max() else { continue };
             let lists = voters.iter().map(|node| if *node == me { own } else { heard.get(node) });
-            // What is older than the note that opens a fold again would lose against the one that it was forgotten.
-            let note = entry(own, name).filter(|it| it.form == Form::Needed && !planted!(OldEntryCounts));
-            let counts =
-                |it: &&Saved| it.form != Form::Forgotten && note.is_none_or(|note| !note.replaces(it));
-            let knowing = lists.filter_map(|list| entry(list, name)).filter(counts);
+            let knowing =
+                lists.filter_map(|list| peer_of(list, newest)).filter(|it| it.form != Form::Forgotten);
             if 2 * knowing.count() > voters.len() {
-                known.insert(name.clone());
+                known.insert(name.clone(), newest.generation);
                 fragile.insert(name.clone());
             }
         }
         fragile.retain(|name| {
+            let Some(generation) = known.get(name) else { return false };
             let has_it = |node: &&EntityId| {
                 let (list, gap) =
                     if **node == me { (own, Some(&*gap)) } else { (heard.get(node), gaps.get(node)) };
-                list.into_iter().flatten().any(|saved| saved.name == *name && has(saved, gap))
+                entry(list, name).is_some_and(|saved| saved.generation >= *generation && has(saved, gap))
             };
-            known.contains(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
+            2 * voters.iter().filter(has_it).count() <= voters.len()
         });
     }
 
@@ -490,9 +539,8 @@ impl Snapshots {
         let Some(own) = &self.own else { return 0 };
         let all = own.iter().chain(self.better().map(|(_, saved)| saved));
         let bound = |saved: &Saved| {
-            let of = |node: &EntityId| {
-                covered(if *node == me { Some(own) } else { self.heard.get(node) }, &saved.name)
-            };
+            let of =
+                |node: &EntityId| covered(if *node == me { Some(own) } else { self.heard.get(node) }, saved);
             let mut held: Vec<u64> = voters.iter().map(of).collect();
             held.sort_unstable_by(|a, b| b.cmp(a));
             let majority = held.get(voters.len() / 2).copied().unwrap_or(0);
@@ -511,7 +559,7 @@ impl Misses {
     pub fn note(&mut self, all: &Snapshots, new: &[Saved]) {
         for old in all.own.iter().flatten().filter(|old| !new.contains(old)) {
             for (node, list) in &all.heard {
-                let theirs = covered(Some(list), &old.name);
+                let theirs = entry(Some(list), &old.name).map_or(0, Saved::covers);
                 if theirs < old.covers() {
                     let (_, count) = self.0.entry((*node, old.name.clone())).or_insert((theirs, 0));
                     *count = count.saturating_add(1);
@@ -523,7 +571,9 @@ impl Misses {
     /// Forgets those that have got one since, or are gone. Of the others, who has missed too many, and would take what is here now.
     pub fn waiting(&mut self, all: &Snapshots) -> Vec<EntityId> {
         self.0.retain(|(node, name), (theirs, _)| {
-            all.heard.get(node).is_some_and(|list| covered(Some(list), name) == *theirs)
+            all.heard
+                .get(node)
+                .is_some_and(|list| entry(Some(list), name).map_or(0, Saved::covers) == *theirs)
         });
         let would_take = |node: &EntityId, name: &str| {
             let own = all.own.iter().flatten().find(|own| own.name == name && own.covers() > 0);
@@ -543,7 +593,7 @@ mod tests {
     const NODES: [EntityId; 3] = [EntityId([1; 32]), EntityId([2; 32]), EntityId([3; 32])];
 
     fn saved(through: u64, form: Form) -> Saved {
-        Saved { name: "sum".into(), through, form }
+        Saved { name: "sum".into(), generation: 0, through, form }
     }
 
     fn blob(through: u64, version: u8) -> Saved {
@@ -578,7 +628,7 @@ mod tests {
         let mut all = known(&[saved(0, Form::Needed)], &[&[saved(0, Form::Forgotten)]]);
         let is_known = |all: &mut Snapshots| {
             all.count(NODES[0], &NODES, &NODES);
-            all.known.contains("sum")
+            all.known.contains_key("sum")
         };
         assert!(!is_known(&mut all));
         all.hear(NODES[2], [blob(5, 1)].into(), 0);
@@ -589,14 +639,27 @@ mod tests {
         assert!(!is_known(&mut all));
     }
 
+    /// So a copy that has held anything of a generation takes no note of an earlier one, whatever it has lost since.
     #[test]
-    fn a_fold_that_is_opened_again_is_not_known_by_an_entry_from_before() {
-        let mut all = known(&[saved(10, Form::Needed)], &[]);
-        for (theirs, is_known) in [(blob(5, 1), false), (saved(0, Form::Needed), false), (blob(10, 1), true)]
-        {
-            all.hear(NODES[1], [theirs].into(), 0);
-            all.count(NODES[0], &NODES, &NODES);
-            assert_eq!(all.known.contains("sum"), is_known);
+    fn all_entries_of_a_generation_replace_all_of_an_earlier_one_and_count_for_more() {
+        let forms = [blob(3, 2), blob(9, 1), saved(0, Form::Needed), saved(5, Form::Forgotten)];
+        for (old, new) in forms.iter().flat_map(|old| forms.iter().map(move |new| (old, new))) {
+            let new = Saved { generation: 26, ..new.clone() };
+            assert!(new.replaces(old) && new.note().replaces(old) && !old.replaces(&new), "{old:?} {new:?}");
+            assert_eq!(
+                Saved::in_file(&new.file(7)).map(|(_, it)| (it.generation, it.through)),
+                Some((26, new.through))
+            );
+            let (is_used, old, new) = (new.form != Form::Forgotten, [old.clone()], [new]);
+            let mut all = known(&new, &[&old]);
+            all.count(NODES[0], &NODES, &NODES[..2]);
+            assert!(
+                all.known.is_empty() && all.offers(9, 8, &[]).is_empty() && !all.lacks(8),
+                "{old:?} {new:?}"
+            );
+            assert_eq!(all.has_noted(&NODES[1], NODES[0]), !is_used, "{old:?} {new:?}");
+            assert_eq!(all.bound(NODES[0], &NODES), if is_used { 0 } else { u64::MAX }, "{old:?} {new:?}");
+            assert!(!is_used || known(&old, &[&new]).bound(NODES[0], &NODES) == 0, "{old:?} {new:?}");
         }
     }
 

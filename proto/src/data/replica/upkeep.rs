@@ -208,8 +208,9 @@ impl Upkeep {
         match self {
             Self::Holds(room, list, open) => {
                 w.put(&[HOLDS, *room as u8, list.len() as u8])?;
-                list.iter().try_for_each(|Saved { name, through, form }| {
+                list.iter().try_for_each(|Saved { name, generation, through, form }| {
                     w.bytes(name.as_bytes())?;
+                    w.u32(*generation)?;
                     w.u64(*through)?;
                     match form {
                         Form::Needed => w.u8(0),
@@ -244,9 +245,11 @@ impl Upkeep {
 
     /// One of each kind, with its name.
     pub(super) fn samples(run: Run) -> [(&'static str, Self); 10] {
-        let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
+        let saved =
+            |name: &str, generation, through, form| Saved { name: name.into(), generation, through, form };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
-        let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
+        let list =
+            [saved("new", 0, 0, Form::Needed), saved("old", 0, 3, Form::Forgotten), saved("sum", 2, 7, blob)];
         let pulled = |answer| Self::Pulled { from: 3, answer };
         [
             ("HOLDS", Self::Holds(Room::Full, list.into(), Vec::new())),
@@ -270,12 +273,12 @@ fn name(r: &mut Reader<'_>) -> Result<String, DecodeError> {
 }
 
 fn saved(r: &mut Reader<'_>) -> Result<Saved, DecodeError> {
-    let (name, through) = (name(r)?, number(r, "through")?);
+    let (name, generation, through) = (name(r)?, r.u32("generation")?, number(r, "through")?);
     let form = match r.u8("form")? {
         0 => Form::Needed,
         1 => Form::Blob { version: r.u8("version")?, id: BlobId(r.array("blob")?) },
         2 => Form::Forgotten,
         _ => return Err(DecodeError::Invalid("form")),
     };
-    Ok(Saved { name, through, form })
+    Ok(Saved { name, generation, through, form })
 }

@@ -291,6 +291,9 @@ const ALL: &[(&str, Drill)] = &[
     ("an old note that a state is forgotten meets a damaged snapshot", reopened::damaged),
     ("such a note meets a member whose snapshot is gone, or has not come", reopened::absent),
     ("a state is opened again beside a voter that has missed its forgetting", reopened::outdated),
+    ("a state is forgotten while a member fetches its snapshot", reopened::fetching),
+    ("a state is dropped and forgotten while records come", reopened::dropped),
+    ("a log is closed, or a state opened, just after that was forgotten", reopened::overtaken),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

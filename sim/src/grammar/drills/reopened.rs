@@ -1,9 +1,10 @@
-//! A state is forgotten and opened again. Member 3 has heard only of the former, and is back when nobody has a snapshot to show.
+//! A state is forgotten, and mostly opened again. The note of either comes late, or while something else is under way.
 
 use net_sdk::fold::Fold;
 
 use super::crew::{Crew, KEEP, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, Kind, OLD, Tally};
+use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
 /// Member 3 hears of it, and stops. All records are still there.
@@ -36,7 +37,7 @@ fn goes_on(crew: &mut Crew, back: &[u32]) -> Outcome {
     crew.agree(&[1], &[])
 }
 
-/// That of member 2 is damaged, or cannot be read. It finds that out, and starts once more before it meets the other one.
+/// Member 3 is back with the old note. The snapshot of member 2 is damaged, or cannot be read. It finds that out, and starts once more before it meets the other one.
 pub(super) fn damaged(crew: &mut Crew) -> Outcome {
     open_again(crew)?;
     [1, 2].into_iter().try_for_each(|node| crew.stops(node))?;
@@ -92,4 +93,72 @@ pub(super) fn outdated(crew: &mut Crew) -> Outcome {
     let _state = crew.succeeds("state: it opens when a majority has noted it", &calls[0])?;
     crew.kills(1);
     goes_on(crew, &[3])
+}
+
+/// Member 2 waits for a snapshot that nobody can read, and that member 1 goes on offering.
+pub(super) fn fetching(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.closes(2)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.account(1)?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    for node in [1, 3] {
+        crew.folder(node, SNAPSHOTS).fail_reads(crew.snapshots(node).into_iter().collect());
+    }
+    crew.open(&[2])?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(1, SNAPSHOTS).stall();
+    crew.latest(3)?;
+    crew.log(3).forget_fold(Tally::<OLD>::NAME);
+    crew.shows(2, "forgotten: a member hears of it while it fetches", WATCH, &|it| it.folds.is_empty())
+}
+
+/// Again and again it is dropped and forgotten at once, while records come.
+pub(super) fn dropped(crew: &mut Crew) -> Outcome {
+    crew.found(1 << 30)?;
+    for round in 0..12 {
+        let log = crew.log(1);
+        let state = crew.does(1, "state: it opens", async move { log.fold::<Tally<OLD>>().await })?;
+        let log = crew.log(1);
+        crew.does(1, "available: records are confirmed", async move {
+            // It is forgotten as the first record is committed, and the others follow.
+            let first = log.append(Kind::Plain.record(0))?;
+            first.await?;
+            let rest = log.append_all(&vec![Kind::Plain.record(0); round + 1])?;
+            drop(state);
+            log.forget_fold(Tally::<OLD>::NAME);
+            rest.await
+        })?;
+        crew.world.run_for(WATCH / 4)?;
+        crew.shows(2, "forgotten: it stays so", ms(0), &|it| it.folds.is_empty())?;
+    }
+    Ok(())
+}
+
+/// The next call follows at once, and the disk takes its time.
+pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.account(1)?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(50)));
+    let (log, closes) = (crew.log(1), crew.case([true, false]));
+    let _state = crew.does(1, "error: a state is forgotten", async move {
+        log.forget_fold(Tally::<OLD>::NAME);
+        if closes {
+            log.close().await;
+            return Ok(None);
+        }
+        log.fold::<Tally<OLD>>().await.map(Some)
+    })?;
+    if closes {
+        return crew.shows(2, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty());
+    }
+    let has_noted = |node: &&u32| crew.files(**node, SNAPSHOTS, "").iter().any(|it| it.contains(".1_"));
+    let count = VOTERS.iter().filter(has_noted).count();
+    crew.holds("covered: a state opens only when a majority knows of it", count >= 2)
 }

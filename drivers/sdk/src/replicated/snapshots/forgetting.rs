@@ -1,45 +1,12 @@
 //! When a fold begins to be needed, and when it ends. Notes of both travel by themselves, so that a log can forget a fold while it
-//! has no room for a record; an old one can arrive at any time, and loses against all that is further on.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! has no room for a record. An old one can arrive at any time: so whatever brings a forgotten fold back begins a new generation.
 
 use async_channel::Sender;
 use net_proto::planted;
 use net_proto::replica::{Form, MAX_FOLDS, Saved};
-use net_shell::storage::state::StateError;
 
-use super::{AGAIN, Keeper};
+use super::Keeper;
 use crate::log::shelf::Known;
-use crate::rt;
-
-/// How far folds are known to have come, where their entries do not say that: the snapshot is lost, or has not arrived.
-#[derive(Default)]
-pub(super) struct Furthest {
-    by_fold: BTreeMap<String, u64>,
-    /// What files say of it.
-    written: BTreeSet<(String, u64)>,
-}
-
-impl Furthest {
-    pub fn found(&mut self, written: Vec<(String, u64)>) {
-        written.iter().for_each(|(name, position)| self.raise(name, *position));
-        self.written.extend(written);
-    }
-
-    pub fn raise(&mut self, name: &str, position: u64) {
-        let furthest = self.by_fold.entry(name.into()).or_default();
-        *furthest = position.max(*furthest);
-    }
-
-    /// The log was recovered, and gets other records behind this position.
-    pub fn end_at(&mut self, last: u64) {
-        self.by_fold.values_mut().for_each(|position| *position = last.min(*position));
-    }
-
-    fn of(&self, name: &str) -> u64 {
-        self.by_fold.get(name).copied().unwrap_or(0)
-    }
-}
 
 impl Keeper {
     /// See [`Ask::Need`](super::Ask::Need).
@@ -49,16 +16,9 @@ impl Keeper {
             _ = too_many.try_send(());
             return;
         }
-        let forgotten = self.held(&name).filter(|held| held.form == Form::Forgotten);
-        let through = forgotten.map_or(0, |forgotten| forgotten.through + 1);
-        if through > self.group.status().committed {
-            // No snapshot could replace that note before the log has come so far.
-            let group = self.group.clone();
-            drop(rt::spawn(rt::timeout(AGAIN, async move { group.barrier().await })));
-        }
         // It asks again and again while the disk is full, which may also have held up a note that it is forgotten.
         self.own.retain(|own| own.name != name);
-        self.own.push(Saved { name, through, form: Form::Needed });
+        self.own.push(Saved::needed(&name, self.held(&name).map_or(0, Saved::next_generation)));
     }
 
     /// See [`Ask::Forget`](super::Ask::Forget).
@@ -72,8 +32,24 @@ impl Keeper {
         if !was_opened && self.knows(&name).await != Known::Yes {
             return tracing::debug!(fold = %name, "a fold that is to be forgotten is not known");
         }
-        let through = self.held(&name).map_or(0, |held| held.through).max(self.furthest.of(&name)).max(last);
-        self.own.push(Saved { name, through, form: Form::Forgotten });
+        // Of the newest generation that it has heard of, also if it has not noted that yet.
+        let offers = self.group.offers_now().await.unwrap_or_default().0;
+        let entries = offers.keys().chain(&self.own).filter(|it| it.name == name).chain(self.held(&name));
+        let (generation, through) =
+            (entries.map(|it| it.generation).max().unwrap_or(0), self.end_of(&name, last));
+        self.own.push(Saved { name, generation, through, form: Form::Forgotten });
+    }
+
+    /// This position, or that of the entry of a fold if it goes further.
+    pub(super) fn end_of(&self, name: &str, position: u64) -> u64 {
+        self.held(name).map_or(0, |held| held.through).max(position)
+    }
+
+    /// For a snapshot of this node's fold, which goes so far.
+    pub(super) fn generation_of(&self, name: &str, through: u64) -> u32 {
+        let entries = self.objections.keys().filter(|it| it.name == name).chain(self.held(name));
+        let of = |it: &Saved| if through > it.through { it.next_generation() } else { it.generation };
+        entries.map(of).max().unwrap_or(0)
     }
 
     /// See [`Known`].
@@ -90,32 +66,5 @@ impl Keeper {
     /// Whether a fold is open here, and does not wait for a majority to know of it.
     pub(super) fn is_in_use(&self, name: &String) -> bool {
         self.shelf.is_open(name) && self.group.status().folds.contains(name) && !planted!(ForgottenInUse)
-    }
-
-    /// What this copy takes for the note of another one. If that says that a fold is forgotten which has come further since, it is the
-    /// note that opens it again: the snapshot that would have replaced it is not here.
-    pub(super) fn in_place_of(&self, note: &Saved) -> Saved {
-        let is_outdated = note.form == Form::Forgotten && note.through < self.furthest.of(&note.name);
-        if !is_outdated || planted!(OldNoteWins) {
-            return note.clone();
-        }
-        Saved { name: note.name.clone(), through: note.through + 1, form: Form::Needed }
-    }
-
-    /// Makes the files say what [`Furthest`] does.
-    pub(super) async fn write_furthest(&mut self) -> Result<(), StateError> {
-        let Self { furthest: Furthest { by_fold, written }, held, store, .. } = self;
-        by_fold.retain(|name, position| held.get(name).map_or(0, |(held, _)| held.through) < *position);
-        let due = BTreeSet::from_iter(by_fold.clone());
-        for (name, position) in &due - written {
-            store.make_empty(&store.furthest(&name, position)).await?;
-            written.insert((name, position));
-        }
-        for old in &*written - &due {
-            if store.is_removed(store.furthest(&old.0, old.1)).await {
-                written.remove(&old);
-            }
-        }
-        Ok(())
     }
 }

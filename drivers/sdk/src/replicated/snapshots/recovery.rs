@@ -12,7 +12,7 @@ use net_shell::log::LogError;
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
-use super::{AGAIN, Keeper, Store, TRIES, encode, lost};
+use super::{AGAIN, Keeper, Store, TRIES, encode};
 use crate::{fold, rt};
 
 /// Why a copy is not recovered that has only heard of its log.
@@ -31,13 +31,14 @@ pub(crate) async fn set_aside(
     folder: PathBuf,
     log: u64,
     records: Range<u64>,
-    promised: Vec<String>,
+    promised: Vec<Saved>,
     is_recovery: bool,
 ) -> Result<u64, LogError> {
     let (store, gone, end) = (Store::new(runtime.clone(), &folder, log), records.start - 1, records.end - 1);
     let all = async {
-        let files = store.list().await?.entries;
-        for name in promised.iter().filter(|name| files.iter().all(|saved| saved.name != **name)) {
+        let (files, _) = store.list().await?;
+        for Saved { name, .. } in promised.iter().filter(|it| files.iter().all(|saved| saved.name != it.name))
+        {
             fold::set_aside(&*runtime, &folder, name, log, end).await?;
         }
         let (mut folds, mut bytes) = (Vec::new(), 0);
@@ -87,12 +88,16 @@ impl Left {
     /// By these files of one fold, the newest last.
     async fn among(store: &Store, files: &[Saved], is_computed: bool) -> Result<Option<Self>, String> {
         let Some(newest) = files.last() else { return Ok(None) };
-        for saved in files.iter().rev().filter(|it| *it == newest || it.covers() > 0) {
+        for saved in files
+            .iter()
+            .rev()
+            .filter(|it| *it == newest || it.covers() > 0 && it.generation == newest.generation)
+        {
             if is_whole(store, saved).await? {
                 return Ok(Some(Self { saved: saved.clone(), file: store.file(saved), is_computed }));
             }
         }
-        Ok(Some(Self { saved: lost(newest), file: store.file(newest), is_computed }))
+        Ok(Some(Self { saved: newest.note(), file: store.file(newest), is_computed }))
     }
 }
 
@@ -184,7 +189,7 @@ impl Keeper {
 
     /// Whether the snapshot that had replaced this spare has turned out to be damaged.
     pub(super) fn is_all_that_is_left(&self, spare: &Saved) -> bool {
-        spare.covers() > 0 && self.held(&spare.name) == Some(&lost(spare))
+        spare.covers() > 0 && self.held(&spare.name) == Some(&spare.note())
     }
 
     /// Spares take the places of damaged snapshots, and those that are of no use go. `Err`: one that is needed cannot be read now.
@@ -198,7 +203,7 @@ impl Keeper {
                 Ok(Some((_, list))) => {
                     let form = Form::Blob { version: spare.rank(), id: list.id() };
                     self.hold(Saved { form, ..spare.clone() }, Some(list));
-                    self.replaced.insert(lost(spare));
+                    self.replaced.insert(spare.note());
                 }
                 Ok(None) => _ = self.replaced.insert(spare.clone()),
                 Err(why) => {
@@ -247,7 +252,7 @@ impl Keeper {
     async fn strays(&mut self) -> Result<Vec<Saved>, String> {
         self.remove_replaced().await;
         let unlisted = |why| format!("its snapshots cannot be listed now ({why}): try again");
-        let mut found = self.store.list().await.map_err(unlisted)?.entries;
+        let (mut found, _) = self.store.list().await.map_err(unlisted)?;
         found
             .retain(|it| self.held(&it.name).is_none_or(|held| self.store.file(held) != self.store.file(it)));
         Ok(found)
@@ -303,8 +308,6 @@ impl Keeper {
                 self.replace(note, None).await;
             }
         }
-        self.furthest.end_at(last);
-        self.remove_replaced().await;
     }
 
     /// Holds the same state at a later position.
@@ -313,7 +316,7 @@ impl Keeper {
         snapshot.progress.applied(through);
         let Some((bytes, list)) = encode(snapshot).await else { return Ok(()) };
         let form = Form::Blob { version: saved.rank(), id: list.id() };
-        let saved = Saved { name: saved.name.clone(), through, form };
+        let saved = Saved { through, form, ..saved.clone() };
         self.store.write(&saved, bytes).await?;
         self.replace(saved, Some(list)).await;
         Ok(())

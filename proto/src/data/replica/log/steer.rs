@@ -672,7 +672,13 @@ mod tests {
     const FULL: EntityId = EntityId([3; 32]);
 
     fn snapshot(through: u64) -> Vec<Saved> {
-        [Saved { name: "sum".into(), through, form: Form::Blob { version: 1, id: BlobId([7; 32]) } }].into()
+        [Saved {
+            name: "sum".into(),
+            generation: 0,
+            through,
+            form: Form::Blob { version: 1, id: BlobId([7; 32]) },
+        }]
+        .into()
     }
 
     fn hello(copy: &mut Replicated, log: u64) {

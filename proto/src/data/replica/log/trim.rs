@@ -1,6 +1,7 @@
 //! How much a copy keeps: it trims below snapshots, holds on to those that others fetch, and makes room on a full disk.
 
 use alloc::collections::BTreeSet;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -148,17 +149,18 @@ impl Replicated {
     /// Notes in a mark which folds are needed. Their files say the same, so nothing waits for it.
     fn promise(&mut self, saved: &[Saved]) {
         let mut names = String::new();
-        for Saved { name, .. } in saved.iter().filter(|it| it.form != Form::Forgotten) {
-            if names.len() + name.len() < MAX_PROMISED {
-                names.extend([name, " "]);
+        for Saved { name, generation, .. } in saved.iter().filter(|it| it.form != Form::Forgotten) {
+            let word = if *generation > 0 { format!("{name}.{generation}") } else { name.clone() };
+            if names.len() + word.len() < MAX_PROMISED {
+                names.extend([&word, " "]);
             }
         }
         self.disk.folds = Some(names.trim_end().into());
     }
 
     /// The folds for which this copy has promised to keep records, as its marks have them: the files that say so may be lost.
-    pub fn promised(&self) -> Vec<String> {
-        folds_in(self.disk.files.marked(FOLDS))
+    pub fn promised(&self) -> Vec<Saved> {
+        folds_in(self.disk.files.marked(FOLDS)).collect()
     }
 
     /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.
