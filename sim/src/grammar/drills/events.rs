@@ -23,10 +23,15 @@ pub(super) fn open(crew: &mut Crew, node: u32, events: u64) -> Outcome<Channel> 
 }
 
 pub(super) fn publish(crew: &mut Crew, node: u32, channel: &Channel, numbers: Range<u8>) -> Outcome {
+    publish_of(crew, node, channel, numbers, 1)
+}
+
+/// Each has its number so often.
+fn publish_of(crew: &mut Crew, node: u32, channel: &Channel, numbers: Range<u8>, size: usize) -> Outcome {
     let channel = channel.clone();
     crew.does(node, "events: they are stored", async move {
         for number in numbers {
-            channel.publish_bytes(CHANNEL, [number])?;
+            channel.publish_bytes(CHANNEL, vec![number; size])?;
             channel.stored().await?;
         }
         Ok::<_, ChannelError>(())
@@ -42,7 +47,7 @@ pub(super) fn come(crew: &mut Crew, numbers: Range<u8>) -> Outcome {
             && let Some(item) = items.next().await
         {
             if let Item::Event(event) = item {
-                had.extend_from_slice(&event.bytes);
+                had.extend(event.bytes.chunk_by(u8::eq).map(|same| same[0]));
             }
         }
         Ok::<_, ChannelError>(had)
@@ -50,19 +55,26 @@ pub(super) fn come(crew: &mut Crew, numbers: Range<u8>) -> Outcome {
     crew.equal("events: a subscriber gets each one once", had, numbers.collect())
 }
 
-/// It has the same events as from the log, also if it is to keep more from then on.
+/// It has the same events as from the log, also if it is to keep more from then on; whether it was due at an event, or at another record.
 pub(super) fn checkpoint(crew: &mut Crew) -> Outcome {
+    /// So much is left until it is due: far more than the records of the first events have, and far less than the large ones.
+    const LEFT: usize = 64 << 10;
+    let has_one = |crew: &Crew| !crew.files(1, &format!("/fold-{}", Image::fold(CHANNEL)), "0").is_empty();
     crew.open_as(&[1], &|log| log.replicas(1))?;
     let channel = open(crew, 1, 50)?;
     publish(crew, 1, &channel, 0..60)?;
-    // It becomes due at one of the next events.
-    for size in [1 << 20; 63].into_iter().chain([(1 << 20) - 4_000]) {
+    for size in [1 << 20; 63].into_iter().chain([(1 << 20) - LEFT]) {
         crew.appends(1, Kind::Plain, size)?;
     }
-    publish(crew, 1, &channel, 60..100)?;
     crew.world.run_for(WATCH)?;
-    let files = crew.files(1, &format!("/fold-{}", Image::fold(CHANNEL)), "");
-    crew.holds("events: a member that keeps everything has a checkpoint", !files.is_empty())?;
+    crew.holds("events: no checkpoint is due yet", !has_one(crew))?;
+    let is_at_event = crew.case([true, false]);
+    if !is_at_event {
+        crew.appends(1, Kind::Plain, LEFT)?;
+    }
+    publish_of(crew, 1, &channel, 60..100, if is_at_event { LEFT / 16 } else { 1 })?;
+    crew.world.run_for(WATCH)?;
+    crew.holds("events: a member that keeps everything has a checkpoint", has_one(crew))?;
     for (keep, first) in [(50, 50), (MANY, 0)] {
         crew.kills(1);
         crew.open(&[1])?;

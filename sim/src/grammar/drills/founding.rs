@@ -1,10 +1,15 @@
 //! Who founds a log, for whom that waits, and who votes then.
 
-use net_sdk::{LogError, rt};
+use net_sdk::{LogError, Mesh, pred, rt};
 
 use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
+use crate::sometimes;
+use crate::world::World;
+
+/// Else tags or lanes do what the notes of the witnesses are for.
+pub(super) const ONLY_NOTED: &str = "only the notes of witnesses tell of a founder";
 
 /// Its node has not opened it. The others wait until it is removed, or they are told to do without.
 pub(super) fn old_copy(crew: &mut Crew) -> Outcome {
@@ -76,6 +81,36 @@ pub(super) fn at_once(crew: &mut Crew) -> Outcome {
             it.log == log && it.voters().count() == count
         })
     })
+}
+
+/// It is cut off before its tag has left. The next one waits for it, however much later that comes.
+pub(super) fn only_noted(crew: &mut Crew) -> Outcome {
+    let (first, second, third) = (crew.mesh(1)?, crew.mesh(2)?, crew.mesh(3)?);
+    let has_tag = |mesh: &Mesh, name: &str| !mesh.find_nodes(pred!(replica({ name }))).is_empty();
+    // On both sides of each time for which a note is kept.
+    for (step, since) in crew.case([[0, 15_000], [3_000, 70_000]]).into_iter().enumerate() {
+        crew.world.run_for(3 * WATCH)?;
+        // These use up the news that it may tell at once. When the last has come, the next tag waits for a second.
+        for other in 0..8 {
+            drop(crew.has_begun(1, first.log(&format!("other-{step}-{other}")).learner().open())?);
+            crew.world.run_for(ms(30))?;
+        }
+        let (last, name) = (format!("other-{step}-7"), format!("log-{step}"));
+        crew.world.eventually(WATCH, "error: a tag comes", |_: &World| has_tag(&second, &last))?;
+        let one = crew.does(1, "opened: a log is founded", first.log(&name).replicas(1).open())?;
+        crew.cuts(1, true);
+        crew.world.run_for(ms(since))?;
+        sometimes!(ONLY_NOTED, since > 0 && !has_tag(&second, &name) && !has_tag(&third, &name));
+        crew.notes(format!("2 opens {name}"));
+        let calls = [crew.begins(2, second.log(&name).replicas(1).open())];
+        crew.wait("one: nobody founds a log while its founder is cut off", 4 * WATCH, &calls)?;
+        crew.cuts(1, false);
+        let other = crew.succeeds("opened: the log is, at 2", &calls[0])?;
+        crew.equal("one: all have the same log", other.status().log, one.status().log)?;
+        crew.on(2, "closed: a log is", async move { other.close().await })?;
+        crew.on(1, "closed: a log is", async move { one.close().await })?;
+    }
+    Ok(())
 }
 
 /// It founds nothing, gets no vote, and shares its copy, which is closed with the last reader.

@@ -294,6 +294,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a state is forgotten while a member fetches its snapshot", reopened::fetching),
     ("a state is dropped and forgotten while records come", reopened::dropped),
     ("a log is closed, or a state opened, just after that was forgotten", reopened::overtaken),
+    ("a founder is cut off before its tag has left", founding::only_noted),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -312,6 +313,7 @@ pub(super) fn required() -> impl Iterator<Item = &'static str> {
         takeovers::OVERTAKEN,
         outdated::REPLACED,
         deposed::UNAWARE,
+        founding::ONLY_NOTED,
     ])
 }
 
