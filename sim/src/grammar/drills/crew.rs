@@ -129,13 +129,26 @@ impl Crew {
         self.diary.push(format!("{:8.3} s {what}", self.world.now().as_secs_f64()));
     }
 
+    /// The same for a call that a drill makes itself, once for each line of it in a row.
+    #[track_caller]
+    fn notes_call(&mut self, node: u32) {
+        let place = Location::caller();
+        let what = format!("{node} begins the call at {place}");
+        if place.file() != file!() && self.diary.last().is_none_or(|last| !last.ends_with(&what)) {
+            self.notes(what);
+        }
+    }
+
     /// Its steps so far, and how each member stands.
     pub fn report(&self) -> String {
-        let open = Vec::from_iter(self.programs.iter().filter(|(_, it)| it.log.is_some()).map(|it| *it.0));
         let mut lines = self.diary.clone();
-        for node in open {
+        for (node, Program { log, .. }) in self.programs.iter().filter(|(node, _)| **node != DESK) {
             // Not by a call: a world that has failed runs no more.
-            let status = self.log(node).status();
+            let Some(status) = log.as_ref().map(ReplicatedLog::status) else {
+                let [records, snapshots] = [RECORDS, SNAPSHOTS].map(|which| self.files(*node, which, ""));
+                lines.push(format!("{node}: not open, with the files {records:?} and {snapshots:?}"));
+                continue;
+            };
             let number = |id| (0..self.world.len() as u32).find(|it| self.id(*it) == id);
             let (leader, voters) = (status.leader.and_then(number), status.voters().filter_map(number));
             let (voters, stall) = (Vec::from_iter(voters), status.stall());
@@ -187,17 +200,20 @@ impl Crew {
         self.world.start_task(node, |runtime| rt::enter(runtime, task));
     }
 
+    #[track_caller]
     pub fn begins<T: Send + 'static>(
         &mut self,
         node: u32,
         call: impl Future<Output = T> + Send + 'static,
     ) -> Receiver<T> {
+        self.notes_call(node);
         let (sender, receiver) = channel();
         self.spawns(node, Box::pin(async move { _ = sender.send(call.await) }));
         receiver
     }
 
     /// The same, and it has run until it waits. Else a busy machine may let what comes next overtake it.
+    #[track_caller]
     pub fn has_begun<T: Send + 'static>(
         &mut self,
         node: u32,
@@ -243,6 +259,7 @@ impl Crew {
     }
 
     /// A call that has to end,
+    #[track_caller]
     pub fn on<T: Send + 'static>(
         &mut self,
         node: u32,
@@ -266,6 +283,7 @@ impl Crew {
     }
 
     /// and one that has to fail with such an error.
+    #[track_caller]
     pub fn fails<T, E: Debug + Send + 'static>(
         &mut self,
         node: u32,
@@ -558,11 +576,13 @@ impl Crew {
         self.does(voters[0], "asked: the voters are named", async move { log.members(ids).await })
     }
 
+    #[track_caller]
     pub fn begins_to_append(&mut self, node: u32, record: Vec<u8>) -> Receiver<Result<u64, LogError>> {
         let log = self.log(node);
         self.begins(node, async move { log.append(record)?.await })
     }
 
+    #[track_caller]
     pub fn appends(&mut self, node: u32, kind: Kind, size: usize) -> Outcome<u64> {
         let record = self.record(kind, size);
         let call = self.begins_to_append(node, record.clone());

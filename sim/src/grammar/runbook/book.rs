@@ -240,7 +240,7 @@ impl fmt::Display for Book {
             let voters: Vec<_> = status.voters().map(machine).collect();
             writeln!(
                 f,
-                "  leader {:?} in {term}, committed {committed}, voters {voters:?}, aim {aim:?}, current {is_current}, \
+                "  at its last look, which can be 400 ms ago: leader {:?} in {term}, committed {committed}, voters {voters:?}, aim {aim:?}, current {is_current}, \
                  full {is_full}, damaged {damaged:?}, {folds:?}",
                 status.leader.and_then(machine),
             )?;
