@@ -42,6 +42,7 @@ use std::time::Duration;
 
 use async_channel::Receiver;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use net_proto::bus::mesh::Entry as Events;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
@@ -315,19 +316,27 @@ impl Log {
     /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again. If the disk is
     /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
     ///
-    /// A replicated log first takes up to 5 s to note which folds were [forgotten](Self::forget_fold).
+    /// If folds were [forgotten](Self::forget_fold), a replicated log first takes up to 5 s to note that and to tell the others.
     pub async fn close(&self) {
-        if let Some((shelf, runtime)) =
-            self.shelf().filter(|it| it.has_forgotten()).cloned().zip(rt::current())
-        {
-            let log = self.inner.clone();
-            _ = rt::spawn_on(runtime, async move {
-                _ = rt::timeout(NOTING, shelf.settled()).await;
-                log.close().await;
-            })
-            .await;
+        let closing = Closing(&self.inner);
+        if let Some(shelf) = self.shelf().filter(|it| it.has_forgotten() && rt::current().is_some()) {
+            let told = async {
+                shelf.settled().await;
+                // Its question goes behind the note. What is still in a lane that ends is lost.
+                shelf.group.latest().await
+            };
+            _ = rt::timeout(NOTING, told).await;
         }
-        self.inner.close().await;
+        closing.0.close().await;
+    }
+}
+
+/// A log that begins to close when this is dropped, at the latest.
+struct Closing<'a>(&'a net_shell::log::Log);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        _ = self.0.close().now_or_never();
     }
 }
 

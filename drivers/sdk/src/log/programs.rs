@@ -44,11 +44,8 @@ impl Programs {
         self.0.get(fold)?.version
     }
 
-    pub fn forgets(&mut self, fold: &str) {
-        self.0
-            .get_mut(fold)
-            .into_iter()
-            .for_each(|it| it.is_forgotten = !net_proto::planted!(LastSnapshotRevives));
+    pub fn set_forgotten(&mut self, fold: &str, is_forgotten: bool) {
+        self.0.get_mut(fold).into_iter().for_each(|it| it.is_forgotten = is_forgotten);
     }
 
     pub fn is_forgotten(&self, fold: &str) -> bool {

@@ -11,7 +11,7 @@ use async_channel::{Receiver, Sender};
 use net_proto::exchange::BlobId;
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::log::Gone;
-use net_proto::replica::{Opening, Status};
+use net_proto::replica::{Form, Opening, Status};
 use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
@@ -333,7 +333,7 @@ impl Shelf {
 
     /// See [`Ask::Forget`].
     pub fn forget(&self, name: &str, last: u64) {
-        self.programs().forgets(name);
+        self.programs().set_forgotten(name, !net_proto::planted!(LastSnapshotRevives));
         self.has_forgotten.store(true, Ordering::Relaxed);
         self.ask(Ask::Forget(name.into(), last));
     }
@@ -351,6 +351,8 @@ impl Shelf {
 
     /// Waits until a majority of the voters keeps the records for this fold. False: the log has too many folds for that.
     pub async fn need(&self, name: &str) -> Result<bool, LogError> {
+        // Another thread may have forgotten it as it began.
+        self.programs().set_forgotten(name, false);
         loop {
             let (tells, too_many) = async_channel::bounded(1);
             self.ask(Ask::Need(name.into(), tells));
@@ -366,7 +368,15 @@ impl Shelf {
             };
             let known = self.group.until(|status: &Status| status.folds.iter().any(|fold| fold == name));
             match rt::first(known, is_in_vain).await {
-                Ok(status) => return status.map(|_| true),
+                Ok(status) => {
+                    // Another member may have forgotten it. Then this one is about to do the same, or to bring it back.
+                    let (offers, _) = status.and(self.group.offers_now().await)?;
+                    let is_known = self.group.status().folds.iter().any(|fold| fold == name);
+                    if is_known && !offers.keys().any(|it| it.name == name && it.form == Form::Forgotten) {
+                        return Ok(true);
+                    }
+                    rt::sleep(AGAIN).await;
+                }
                 Err(true) => return Ok(false),
                 Err(false) => {}
             }
@@ -445,7 +455,7 @@ impl Shelf {
     /// disks may refuse the snapshot, or the state fit none.
     pub async fn secure(&self, name: &str) {
         let secured = async {
-            // The disk may refuse it, or the note that the fold is needed again.
+            // That of a fold which was forgotten has to go further than the log had come by then.
             while !self.cover_gone(name).await {
                 rt::sleep(AGAIN).await;
             }

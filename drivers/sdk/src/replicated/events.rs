@@ -292,8 +292,9 @@ impl ReplicatedLog {
         hosting: Hosting,
     ) -> Result<InLog, Option<Why>> {
         let checkpoint = Checkpoint::of(self, &Image::fold(name), &hosting);
+        // First, so that it is not forgotten meanwhile.
+        let handle = self.shelf().ok_or(Some(Why::Disk))?.handle(&Image::fold(name));
         let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
-        let handle = keeper.shelf.handle(&keeper.fold);
         let backlog = Backlog::open(self, &keeper.shelf, name).await;
         let mut reading = Reading {
             tail: self.tail(Start::At(1)),
@@ -374,7 +375,7 @@ impl Keeper {
         if !reading.is_early && (is_fragile || !has_snapshot && (self.shelf.every.is_some() || is_first)) {
             // For those that were removed meanwhile.
             self.catch_up(reading, age, self.log.barrier().await?).await?;
-            // The one that it has offered may have lost against the note that the name is forgotten, and the next has to go further.
+            // Only a snapshot behind its end takes the place of a note that the name is needed again.
             let hidden = is_fragile.then(|| self.shelf.group.hides(reading.at, reading.at).now_or_never());
             if let Some(further) = hidden {
                 self.pass_hidden(reading, further.unwrap_or(reading.at));

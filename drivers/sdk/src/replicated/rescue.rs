@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_channel::Receiver;
 use futures_util::future::join_all;
 use net_proto::identity::EntityId;
-use net_proto::replica::Status;
+use net_proto::replica::{Saved, Status};
 use net_shell::log::Group;
 
 use crate::log::losses::Losses;
@@ -103,9 +103,9 @@ impl Rescue {
         })
     }
 
-    /// Asks this node's own fold, for one behind this position: that replaces the note that it is forgotten. It does not end.
-    pub fn own(shelf: &Shelf, fold: &str, last: u64) -> Self {
-        let (shelf, fold, next) = (shelf.clone(), fold.to_string(), last + 1);
+    /// Asks this node's own fold, for one that replaces the note that it is forgotten. It does not end.
+    pub fn own(shelf: &Shelf, note: &Saved) -> Self {
+        let (shelf, fold, next) = (shelf.clone(), note.name.clone(), note.through + 1);
         tracing::warn!(%fold, "another member has forgotten a fold that is open here, so it comes back");
         Self::spawn(async move {
             let mut pause = AGAIN;

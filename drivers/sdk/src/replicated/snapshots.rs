@@ -33,6 +33,7 @@ use crate::log::programs::Question;
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
+use forgetting::reopening;
 use loads::Load;
 pub(super) use recovery::set_aside;
 
@@ -83,6 +84,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         opened: mesh.rt().now(),
         tells,
         held: BTreeMap::new(),
+        since: BTreeMap::new(),
         lists: BTreeMap::new(),
         origins: BTreeMap::new(),
         inquiries: BTreeMap::new(),
@@ -185,6 +187,8 @@ struct Keeper {
     tells: Sender<News>,
     /// By the name of the fold: what is durable,
     held: BTreeMap<String, (Saved, Option<Running>)>,
+    /// from which position on it is needed again, if it was ever forgotten; that note stays beside a snapshot,
+    since: BTreeMap<String, u64>,
     /// which chunks that has,
     lists: BTreeMap<String, Arc<List>>,
     /// which program made it, once a fold here has asked,
@@ -254,11 +258,16 @@ impl Keeper {
         if !orphans.is_empty() {
             drop(rt::spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
         }
+        for note in found.iter().chain(&self.group.promised()).filter(|it| it.form == Form::Needed) {
+            self.since.insert(note.name.clone(), note.through.max(self.lost(&note.name).through));
+        }
         for saved in found.into_iter().rev() {
             // A newer one may be damaged, or cannot be read.
-            let is_lost = self.held(&saved.name).is_some_and(|held| *held == saved.note());
-            let may_stand_in = is_lost && saved.covers() > 0;
+            let lost = self.lost(&saved.name);
+            let is_lost = self.held(&saved.name) == Some(&lost);
+            let may_stand_in = is_lost && saved.covers() > 0 && saved.replaces(&lost);
             match saved.form {
+                _ if self.stays_beside(&saved) => {}
                 _ if self
                     .held(&saved.name)
                     .is_some_and(|held| self.store.file(held) == self.store.file(&saved)) => {}
@@ -268,7 +277,7 @@ impl Keeper {
                 }
                 Form::Blob { version, .. } => match self.store.load(&saved).await {
                     Ok(Some((_, list))) => {
-                        self.replaced.extend(is_lost.then(|| saved.note()));
+                        self.replaced.extend(is_lost.then_some(lost));
                         self.hold(Saved { form: Form::Blob { version, id: list.id() }, ..saved }, Some(list))
                     }
                     Ok(None) => self.lose(saved).await,
@@ -276,7 +285,7 @@ impl Keeper {
                     // The file stays for the next start: it may be whole, and the only one.
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
-                        self.hold(saved.note(), None);
+                        self.hold(lost, None);
                     }
                 },
                 Form::Needed | Form::Forgotten => self.hold(saved, None),
@@ -290,9 +299,8 @@ impl Keeper {
     /// A snapshot whose file is gone counts as damaged. The copy still votes, and may be the only one of a majority that knows of its fold.
     async fn miss_lost_files(&mut self) {
         for note in self.group.promised() {
-            if self.held(&note.name).is_none_or(|held| held.generation < note.generation) {
+            if !self.held.contains_key(&note.name) {
                 let form = Form::Blob { version: 0, id: BlobId([0; 32]) };
-                self.replaced.extend(self.held(&note.name).cloned());
                 self.lose(Saved { form, ..note.clone() }).await;
                 // Nobody can be told which one it was.
                 self.remaking.remove(&note.name);
@@ -311,8 +319,7 @@ impl Keeper {
 
     /// The same for a snapshot of another member. The copy offers one of an older program only if what is held does not reach its records.
     fn is_wanted(&self, saved: &Saved) -> bool {
-        let held = self.held(&saved.name).filter(|held| held.generation == saved.generation);
-        let goes_further = held.is_some_and(|held| held.through < saved.covers());
+        let goes_further = self.held(&saved.name).is_some_and(|held| held.through < saved.covers());
         self.is_better(saved) || goes_further && self.offers.contains_key(saved)
     }
 
@@ -330,7 +337,8 @@ impl Keeper {
         *self.shelf.whole.lock().unwrap_or_else(PoisonError::into_inner) = whole.collect();
         let told = |held: &Saved| self.remaking.get(&held.name).map_or(held, |(damaged, _)| damaged).clone();
         let spare = self.spares.iter().map(Saved::covers).min();
-        self.group.saved(self.held.values().map(|(held, _)| told(held)).collect(), bytes, spare);
+        let all = self.held.values().map(|(held, _)| self.with_note(told(held)));
+        self.group.saved(all.collect(), bytes, spare);
     }
 
     fn refused(&mut self, is_refused: bool) {
@@ -341,6 +349,9 @@ impl Keeper {
 
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
+        if saved.covers() == 0 {
+            self.set_since(&saved.note());
+        }
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
         let is_left = |wish: &Wish| wish.name == saved.name && wish.through() > saved.covers();
@@ -377,11 +388,11 @@ impl Keeper {
     async fn remove_replaced(&mut self) {
         for old in mem::take(&mut self.replaced) {
             let (file, held) = (self.store.file(&old), self.held(&old.name));
-            if held.is_some_and(|held| self.store.file(held) == file) {
+            if held.is_some_and(|held| self.store.file(held) == file) || self.stays_beside(&old) {
                 continue;
             }
             // Without that note only a damaged file says at the next start that its fold is needed.
-            let note = old.note();
+            let note = self.lost(&old.name);
             let is_noted = held != Some(&note) || self.store.write(&note, Vec::new()).await.is_ok();
             if !is_noted || !self.store.is_removed(file).await {
                 self.replaced.insert(old);
@@ -401,7 +412,7 @@ impl Keeper {
     /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged or gone, and is fetched from other members");
-        self.hold(saved.note(), None);
+        self.hold(self.lost(&saved.name), None);
         if self.shelf.every.is_some() {
             self.shelf.call_for(&saved.name, true);
         }
@@ -551,9 +562,14 @@ impl Keeper {
         let Some(version) = self.rank_among_others(&name, &origin, version, is_taken_back).await else {
             return;
         };
-        let generation = self.generation_of(&name, through);
-        let saved = Saved { name, generation, through, form: Form::Blob { version, id: list.id() } };
+        let saved = Saved { name, through, form: Form::Blob { version, id: list.id() }, since: 0 };
         if !self.is_better(&saved) {
+            return;
+        }
+        if let Some(note) = self.held(&saved.name).and_then(reopening)
+            && self.take_note(note).await.is_err()
+        {
+            _ = again.try_send(());
             return;
         }
         if net_proto::planted!(SnapshotGoesFirst)
@@ -717,12 +733,11 @@ impl Keeper {
         self.fetching.retain(|_, (saved, _)| offers.contains_key(saved));
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
         let (mut notes, mut objections) = (self.own.clone(), mem::take(&mut self.objections));
+        notes.extend(self.offers.keys().filter(|it| it.form == Form::Needed && it.through > 0).cloned());
         for (name, mut saved) in best {
             // Who said so had not heard this member. What is held here may soon be the only snapshot.
             if saved.form == Form::Forgotten && self.is_in_use(name) {
-                let objection = objections
-                    .remove(saved)
-                    .unwrap_or_else(|| Rescue::own(&self.shelf, name, self.end_of(name, saved.through)));
+                let objection = objections.remove(saved).unwrap_or_else(|| Rescue::own(&self.shelf, saved));
                 self.objections.insert(saved.clone(), objection);
                 // That takes a commit, which may wait for this copy, and this for a snapshot.
                 let Some(next) = offers.keys().rfind(|it| it.name == *name && it.covers() > 0) else {
@@ -732,12 +747,11 @@ impl Keeper {
             }
             // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
             // for a new one: it may begin behind records that are gone, and only its snapshot says so.
-            let is_unnoted = match self.held(name) {
-                Some(held) => held.generation < saved.generation,
-                None => self.group.status().folds.contains(name),
-            };
-            if saved.covers() > 0 && is_unnoted {
-                notes.push(saved.note());
+            match self.held(name).filter(|_| saved.covers() > 0) {
+                None if saved.covers() > 0 && self.group.status().folds.contains(name) => {
+                    notes.push(saved.note())
+                }
+                held => notes.extend(held.and_then(reopening)),
             }
             match (self.fetching.get(name), saved.form) {
                 (Some(_), Form::Forgotten) if net_proto::planted!(FetchHidesNote) => {}
@@ -755,10 +769,7 @@ impl Keeper {
         self.remove_parts().await;
         let answered = self.answer().await;
         for saved in notes {
-            if self.is_better(&saved) {
-                self.store.write(&saved, Vec::new()).await?;
-                self.replace(saved, None).await;
-            }
+            self.take_note(saved).await?;
         }
         self.own.clear();
         self.make_up();
@@ -769,10 +780,9 @@ impl Keeper {
     async fn remove_parts(&mut self) {
         for (name, saved) in mem::take(&mut self.parts) {
             let is_overtaken = !self.fetching.contains_key(&name)
-                && self.held(&name).is_some_and(|held| {
-                    (held.generation, held.through) >= (saved.generation, saved.through)
-                        && !saved.replaces(held)
-                });
+                && self
+                    .held(&name)
+                    .is_some_and(|held| held.through >= saved.through && !saved.replaces(held));
             if !is_overtaken || !self.store.is_removed(self.store.part(&name, true)).await {
                 self.parts.insert(name, saved);
             }

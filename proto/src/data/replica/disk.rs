@@ -79,8 +79,8 @@ impl Summary {
 pub(super) fn folds_in(mark: Option<&[u8]>) -> impl Iterator<Item = Saved> {
     let words = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default().split(' ');
     words.filter_map(|word| {
-        let (name, generation) = word.split_once('.').unwrap_or((word, "0"));
-        Saved::is_name(name).then_some(Saved::needed(name, generation.parse().ok()?))
+        let (name, since) = word.split_once('.').unwrap_or((word, "0"));
+        Saved::is_name(name).then_some(Saved::needed(name, since.parse().ok()?))
     })
 }
 

@@ -23,12 +23,12 @@ const MISSES: u8 = 4;
 pub struct Saved {
     /// The fold's name: 1 to 64 letters, digits, `-` and `_`.
     pub name: String,
-    /// How often the fold was opened again after it had been forgotten. Nothing of an earlier generation counts against a later one.
-    pub generation: u32,
-    /// Position of the last record in the snapshot; or the last one that the log had when the fold was forgotten.
+    /// Position of the last record in the snapshot. Without one it only says what is newer.
     pub through: u64,
     /// What there is.
     pub form: Form,
+    /// In the list of a copy, of a snapshot: the position of the [note](Self::note) that stays beside it. Else 0.
+    pub since: u64,
 }
 
 /// What there is of a fold.
@@ -54,24 +54,22 @@ impl Saved {
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
     }
 
-    /// That a fold needs all records.
-    pub fn needed(name: &str, generation: u32) -> Self {
-        Self { name: name.into(), generation, through: 0, form: Form::Needed }
+    /// The note that a fold is needed: from this position on if it was forgotten before, and else 0.
+    pub fn needed(name: &str, through: u64) -> Self {
+        Self { name: name.into(), through, form: Form::Needed, since: 0 }
     }
 
-    /// What a copy holds in its place that has lost this snapshot, or has not got it yet.
+    /// What a copy falls back to if it loses this. No older note that the fold is forgotten counts against that.
     #[must_use]
     pub fn note(&self) -> Self {
-        Self::needed(&self.name, if planted!(OldNoteWins) { 0 } else { self.generation })
+        Self::needed(&self.name, self.begins())
     }
 
-    /// The generation in which the fold is used from now on.
-    pub const fn next_generation(&self) -> u32 {
-        self.generation.saturating_add(matches!(self.form, Form::Forgotten) as u32)
+    const fn begins(&self) -> u64 {
+        if let Form::Needed = self.form { self.through } else { self.since }
     }
 
-    /// Its file in the folder [`SNAPSHOTS`] of a copy, if the number of that one's files ends with `log`. The name has room for three bytes of an id,
-    /// and for 15 digits of position and generation.
+    /// Its file in the folder [`SNAPSHOTS`] of a copy, if the number of that one's files ends with `log`. The name has room for three bytes of an id.
     pub fn file(&self, log: u32) -> String {
         let form = match self.form {
             Form::Needed => "needed".into(),
@@ -80,14 +78,12 @@ impl Saved {
             }
             Form::Forgotten => "forgotten".into(),
         };
-        let generation = if self.generation > 0 { format!("{:x}_", self.generation) } else { String::new() };
-        format!("{log:08x}.{}.{:x}.{generation}{form}", self.name, self.through)
+        format!("{log:08x}.{}.{:x}.{form}", self.name, self.through)
     }
 
     /// What has such a [file](Self::file), and the number that was given for that. The rest of an id is zeros.
     pub fn in_file(file: &str) -> Option<(u32, Self)> {
         let [log, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
-        let (generation, form) = form.split_once('_').unwrap_or(("0", form));
         let form = match form.split_once('-') {
             Some((version, first)) => {
                 let mut id = BlobId([0; 32]);
@@ -97,9 +93,8 @@ impl Saved {
             None if form == "needed" => Form::Needed,
             None => Form::Forgotten,
         };
-        let (generation, through) =
-            (u32::from_str_radix(generation, 16).ok()?, u64::from_str_radix(through, 16).ok()?);
-        let saved = Self { name: name.into(), generation, through, form };
+        let saved =
+            Self { name: name.into(), through: u64::from_str_radix(through, 16).ok()?, form, since: 0 };
         let log = u32::from_str_radix(log, 16).ok()?;
         (Self::is_name(name) && saved.file(log) == file).then_some((log, saved))
     }
@@ -110,8 +105,7 @@ impl Saved {
             (self.form, other.form),
             (Form::Blob { version, .. }, Form::Blob { version: theirs, .. }) if version < theirs
         );
-        let is_further = !is_older && (self.through, self.form) > (other.through, other.form);
-        if self.generation == other.generation { is_further } else { self.generation > other.generation }
+        !is_older && (self.through, self.form) > (other.through, other.form)
     }
 
     /// The last position for which it stands in; 0 if it is no snapshot.
@@ -171,8 +165,9 @@ pub(super) struct Snapshots {
     heard: BTreeMap<EntityId, Vec<Saved>>,
     /// What members said last that it cannot talk to any more.
     away: BTreeMap<EntityId, Vec<Saved>>,
-    /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten or in a later generation.
-    known: BTreeMap<String, u32>,
+    /// Folds of which a majority of the voters was seen to know, and since which position; until this copy has them as forgotten, or as
+    /// needed again.
+    known: BTreeMap<String, u64>,
     /// Those of them which no majority was seen to [have](has) yet.
     fragile: BTreeSet<String>,
     /// See [`Self::gap`]; and what the others say of themselves.
@@ -184,7 +179,7 @@ pub(super) struct Snapshots {
 /// What follows from the lists. It is asked for with each record, so it is worked out only when one of them changes.
 #[derive(Debug, Default)]
 struct Compared {
-    /// What others hold that replaces what this copy does,
+    /// What others hold that replaces what this copy does, or its note,
     better: Vec<(EntityId, Saved)>,
     /// what goes further but is of an older program,
     older: Vec<(EntityId, Saved)>,
@@ -210,14 +205,13 @@ fn entry<'a>(list: Option<&'a Vec<Saved>>, name: &str) -> Option<&'a Saved> {
     list?.iter().find(|saved| saved.name == name)
 }
 
-/// The entry of a list for the same fold, unless it is of an earlier generation.
-fn peer_of<'a>(list: Option<&'a Vec<Saved>>, saved: &Saved) -> Option<&'a Saved> {
-    entry(list, &saved.name).filter(|it| it.generation >= saved.generation || planted!(OldEntryCounts))
+fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
+    entry(list, name).map_or(0, Saved::covers)
 }
 
-/// How far that goes.
-fn covered(list: Option<&Vec<Saved>>, saved: &Saved) -> u64 {
-    peer_of(list, saved).map_or(0, Saved::covers)
+/// Whether an entry says that its fold is needed, and would not lose against the note that it was forgotten before this position.
+fn outlasts(held: &Saved, since: u64) -> bool {
+    held.form != Form::Forgotten && (held.through >= since || planted!(OldEntryCounts))
 }
 
 /// Whether a copy with this entry and this [gap](Snapshots::gap) *has* the fold: it could compute the state from its own disk alone.
@@ -227,10 +221,7 @@ fn has(saved: &Saved, gap: Option<&u64>) -> bool {
 
 /// Whether a copy with this list would remove the records that such an entry needs, as if there were no fold; or would once it hears an old note.
 fn is_unnoted(saved: &Saved, list: &BTreeMap<&String, &Saved>) -> bool {
-    let is_over = |held: &&Saved| {
-        held.form == Form::Forgotten && saved.replaces(held)
-            || held.generation < saved.generation && !planted!(OldEntryCounts)
-    };
+    let is_over = |held: &&Saved| !outlasts(held, saved.begins()) && saved.replaces(held);
     saved.form != Form::Forgotten && list.get(&saved.name).map_or(list.len() < MAX_FOLDS, is_over)
 }
 
@@ -330,12 +321,17 @@ impl Snapshots {
         let own = by_name(own);
         for (node, saved) in self.heard.iter().flat_map(|(node, list)| list.iter().map(|it| (*node, it))) {
             let same = own.get(&saved.name);
-            if same.map_or(own.len() < MAX_FOLDS, |own| saved.replaces(own)) {
-                better.push((node, saved.clone()));
-            } else if same.is_some_and(|own| {
-                own.generation == saved.generation && (1..saved.covers()).contains(&own.covers())
-            }) {
-                older.push((node, saved.clone()));
+            let is_better = |it: &Saved| same.map_or(own.len() < MAX_FOLDS, |own| it.replaces(own));
+            // A snapshot is the same whatever notes its holders have, and those do not wait for it.
+            let (note, saved) = (saved.note(), Saved { since: 0, ..saved.clone() });
+            let is_raised = same.is_some_and(|own| own.covers() > 0 && own.since < note.through);
+            if note.through > 0 && (is_better(&note) || is_raised) {
+                better.push((node, note.clone()));
+            }
+            if is_better(&saved) && (saved != note || note.through == 0) {
+                better.push((node, saved));
+            } else if same.is_some_and(|own| (1..saved.covers()).contains(&own.covers())) {
+                older.push((node, saved));
             }
         }
         let had = self.heard.iter().chain(&self.away).flat_map(|(node, list)| {
@@ -347,9 +343,6 @@ impl Snapshots {
         had.for_each(|(node, saved)| *entries.entry(saved).or_default() |= self.heard.contains_key(node));
         let shortest_of = |list: &BTreeMap<&String, &Saved>| {
             let covered = entries.iter().filter_map(|(saved, is_there)| match list.get(&saved.name) {
-                Some(held) if held.generation != saved.generation => {
-                    (held.generation < saved.generation).then_some(0)
-                }
                 Some(held) => (held.form != Form::Forgotten || saved.replaces(held)).then(|| held.covers()),
                 // One that is away may have died in the first opening.
                 None => (list.len() < MAX_FOLDS && *is_there).then_some(0),
@@ -363,18 +356,10 @@ impl Snapshots {
         }
         let all = self.heard.values().chain(self.away.values()).flatten();
         uncovered.extend(all.clone().filter_map(|saved| match own.get(&saved.name) {
-            Some(own) if own.generation != saved.generation => {
-                (own.generation < saved.generation).then(|| 1..=saved.covers())
-            }
             Some(own) => (own.through < saved.covers()).then(|| own.covers() + 1..=saved.covers()),
             None => (own.len() < MAX_FOLDS).then(|| 1..=saved.covers()),
         }));
-        newer.extend(
-            all.filter(|it| {
-                own.get(&it.name).is_some_and(|own| own.generation <= it.generation && own.rank() < it.rank())
-            })
-            .cloned(),
-        );
+        newer.extend(all.filter(|it| own.get(&it.name).is_some_and(|own| own.rank() < it.rank())).cloned());
     }
 
     /// Whether this copy needs the snapshot of another member to do without the records up to `gone`.
@@ -424,7 +409,7 @@ impl Snapshots {
         let older = self.compared.older.iter().map(|(node, saved)| (*node, saved));
         let older = older.filter(move |(_, saved)| {
             saved.covers() >= gone
-                && covered(self.own.as_ref(), saved) < gone
+                && covered(self.own.as_ref(), &saved.name) < gone
                 && !self.better().any(|(node, other)| {
                     other.name == saved.name && other.covers() >= gone && !unawaited.contains(&node)
                 })
@@ -442,7 +427,7 @@ impl Snapshots {
     pub fn offers(&self, applied: u64, gone: u64, unawaited: &[EntityId]) -> Offers {
         let mut offers = Offers::new();
         for (node, saved) in self.wanted(gone, unawaited) {
-            if saved.covers() <= applied || covered(self.own.as_ref(), saved) < gone {
+            if saved.covers() <= applied || covered(self.own.as_ref(), &saved.name) < gone {
                 offers.entry(saved.clone()).or_default().push(node);
             }
         }
@@ -451,13 +436,13 @@ impl Snapshots {
 
     /// The snapshots of others that would let this copy remove more of its records up to `applied`, however far ahead they are.
     pub fn for_room(&self, applied: u64) -> impl Iterator<Item = (EntityId, &Saved)> {
-        self.better().filter(move |(_, saved)| covered(self.own.as_ref(), saved) < applied)
+        self.better().filter(move |(_, saved)| covered(self.own.as_ref(), &saved.name) < applied)
     }
 
     /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have; but for what
     /// only the `unawaited` hold.
     pub fn cover(&self, position: u64, leader: &EntityId, unawaited: &[EntityId]) -> bool {
-        let lacks = |saved: &Saved| covered(self.own.as_ref(), saved) < saved.covers().min(position);
+        let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
         self.own.is_some()
             && self.heard.contains_key(leader)
             && !self
@@ -476,32 +461,30 @@ impl Snapshots {
         let Self { own, heard, known, fragile, gap, gaps, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| entry(own, name).is_some_and(|it| it.form == Form::Forgotten);
-        let is_over = |name: &str, generation| {
-            is_forgotten(name) || entry(own, name).is_some_and(|it| it.generation > generation)
-        };
-        known.retain(|name, generation| !is_over(name, *generation));
+        known.retain(|name, since| {
+            !is_forgotten(name) && entry(own, name).is_none_or(|it| it.begins() <= *since)
+        });
         let all = || own.into_iter().chain(heard.values());
-        for name in all().flatten().map(|it| &it.name) {
+        for Saved { name, .. } in all().flatten() {
             if known.contains_key(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
                 continue;
             }
-            let Some(newest) = all().filter_map(|list| entry(Some(list), name)).max() else { continue };
+            let since =
+                all().filter_map(|list| entry(Some(list), name)).map(Saved::begins).max().unwrap_or(0);
             let lists = voters.iter().map(|node| if *node == me { own } else { heard.get(node) });
-            let knowing =
-                lists.filter_map(|list| peer_of(list, newest)).filter(|it| it.form != Form::Forgotten);
+            let knowing = lists.filter_map(|list| entry(list, name)).filter(|it| outlasts(it, since));
             if 2 * knowing.count() > voters.len() {
-                known.insert(name.clone(), newest.generation);
+                known.insert(name.clone(), since);
                 fragile.insert(name.clone());
             }
         }
         fragile.retain(|name| {
-            let Some(generation) = known.get(name) else { return false };
             let has_it = |node: &&EntityId| {
                 let (list, gap) =
                     if **node == me { (own, Some(&*gap)) } else { (heard.get(node), gaps.get(node)) };
-                entry(list, name).is_some_and(|saved| saved.generation >= *generation && has(saved, gap))
+                list.into_iter().flatten().any(|saved| saved.name == *name && has(saved, gap))
             };
-            2 * voters.iter().filter(has_it).count() <= voters.len()
+            known.contains_key(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
         });
     }
 
@@ -539,8 +522,9 @@ impl Snapshots {
         let Some(own) = &self.own else { return 0 };
         let all = own.iter().chain(self.better().map(|(_, saved)| saved));
         let bound = |saved: &Saved| {
-            let of =
-                |node: &EntityId| covered(if *node == me { Some(own) } else { self.heard.get(node) }, saved);
+            let of = |node: &EntityId| {
+                covered(if *node == me { Some(own) } else { self.heard.get(node) }, &saved.name)
+            };
             let mut held: Vec<u64> = voters.iter().map(of).collect();
             held.sort_unstable_by(|a, b| b.cmp(a));
             let majority = held.get(voters.len() / 2).copied().unwrap_or(0);
@@ -559,7 +543,7 @@ impl Misses {
     pub fn note(&mut self, all: &Snapshots, new: &[Saved]) {
         for old in all.own.iter().flatten().filter(|old| !new.contains(old)) {
             for (node, list) in &all.heard {
-                let theirs = entry(Some(list), &old.name).map_or(0, Saved::covers);
+                let theirs = covered(Some(list), &old.name);
                 if theirs < old.covers() {
                     let (_, count) = self.0.entry((*node, old.name.clone())).or_insert((theirs, 0));
                     *count = count.saturating_add(1);
@@ -571,9 +555,7 @@ impl Misses {
     /// Forgets those that have got one since, or are gone. Of the others, who has missed too many, and would take what is here now.
     pub fn waiting(&mut self, all: &Snapshots) -> Vec<EntityId> {
         self.0.retain(|(node, name), (theirs, _)| {
-            all.heard
-                .get(node)
-                .is_some_and(|list| entry(Some(list), name).map_or(0, Saved::covers) == *theirs)
+            all.heard.get(node).is_some_and(|list| covered(Some(list), name) == *theirs)
         });
         let would_take = |node: &EntityId, name: &str| {
             let own = all.own.iter().flatten().find(|own| own.name == name && own.covers() > 0);
@@ -593,7 +575,7 @@ mod tests {
     const NODES: [EntityId; 3] = [EntityId([1; 32]), EntityId([2; 32]), EntityId([3; 32])];
 
     fn saved(through: u64, form: Form) -> Saved {
-        Saved { name: "sum".into(), generation: 0, through, form }
+        Saved { name: "sum".into(), through, form, since: 0 }
     }
 
     fn blob(through: u64, version: u8) -> Saved {
@@ -639,27 +621,32 @@ mod tests {
         assert!(!is_known(&mut all));
     }
 
-    /// So a copy that has held anything of a generation takes no note of an earlier one, whatever it has lost since.
     #[test]
-    fn all_entries_of_a_generation_replace_all_of_an_earlier_one_and_count_for_more() {
-        let forms = [blob(3, 2), blob(9, 1), saved(0, Form::Needed), saved(5, Form::Forgotten)];
-        for (old, new) in forms.iter().flat_map(|old| forms.iter().map(move |new| (old, new))) {
-            let new = Saved { generation: 26, ..new.clone() };
-            assert!(new.replaces(old) && new.note().replaces(old) && !old.replaces(&new), "{old:?} {new:?}");
-            assert_eq!(
-                Saved::in_file(&new.file(7)).map(|(_, it)| (it.generation, it.through)),
-                Some((26, new.through))
-            );
-            let (is_used, old, new) = (new.form != Form::Forgotten, [old.clone()], [new]);
-            let mut all = known(&new, &[&old]);
-            all.count(NODES[0], &NODES, &NODES[..2]);
-            assert!(
-                all.known.is_empty() && all.offers(9, 8, &[]).is_empty() && !all.lacks(8),
-                "{old:?} {new:?}"
-            );
-            assert_eq!(all.has_noted(&NODES[1], NODES[0]), !is_used, "{old:?} {new:?}");
-            assert_eq!(all.bound(NODES[0], &NODES), if is_used { 0 } else { u64::MAX }, "{old:?} {new:?}");
-            assert!(!is_used || known(&old, &[&new]).bound(NODES[0], &NODES) == 0, "{old:?} {new:?}");
+    fn an_entry_from_before_a_fold_was_opened_again_does_not_count_as_a_note_of_that() {
+        for own in [[saved(10, Form::Needed)], [Saved { since: 10, ..blob(20, 1) }]] {
+            for (theirs, counts) in
+                [(blob(9, 1), false), (saved(0, Form::Needed), false), (blob(10, 1), true)]
+            {
+                let mut all = known(&own, &[&[theirs]]);
+                all.count(NODES[0], &NODES, &NODES[..2]);
+                assert_eq!([all.known.contains_key("sum"), all.has_noted(&NODES[1], NODES[0])], [counts; 2]);
+            }
+        }
+    }
+
+    /// It costs no snapshot that goes further than the forgetting, however little its maker has.
+    #[test]
+    fn the_note_that_opens_a_fold_again_is_offered_by_itself() {
+        let (note, theirs) = (saved(10, Form::Needed), [Saved { since: 10, ..blob(20, 1) }]);
+        for (own, due) in [
+            (saved(9, Form::Forgotten), &[note.clone(), blob(20, 1)][..]),
+            (blob(5, 1), &[note.clone(), blob(20, 1)]),
+            (blob(30, 1), &[saved(10, Form::Needed)]),
+            (Saved { since: 10, ..blob(30, 1) }, &[]),
+            (saved(25, Form::Forgotten), &[]),
+        ] {
+            let own = [own];
+            assert!(known(&own, &[&theirs]).offers(30, 0, &[]).keys().eq(due), "{own:?}");
         }
     }
 
@@ -720,7 +707,9 @@ mod tests {
                 (other.clone(), true),
                 (saved(4, Form::Forgotten), true),
                 (saved(5, Form::Forgotten), false),
-                (saved(0, Form::Needed), false),
+                (saved(5, Form::Needed), false),
+                // It would lose against the note that has come before the one at 5.
+                (saved(0, Form::Needed), fold.form == Form::Needed),
             ] {
                 let (has, held) = ([fold.clone()], [held]);
                 assert_eq!(known(&held, &[&has]).is_blank(), is_blank, "{has:?} {held:?}");

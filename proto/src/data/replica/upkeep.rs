@@ -208,13 +208,16 @@ impl Upkeep {
         match self {
             Self::Holds(room, list, open) => {
                 w.put(&[HOLDS, *room as u8, list.len() as u8])?;
-                list.iter().try_for_each(|Saved { name, generation, through, form }| {
+                list.iter().try_for_each(|Saved { name, through, form, since }| {
                     w.bytes(name.as_bytes())?;
-                    w.u32(*generation)?;
                     w.u64(*through)?;
                     match form {
                         Form::Needed => w.u8(0),
-                        Form::Blob { version, id } => w.put(&[1, *version]).and_then(|()| w.put(&id.0)),
+                        Form::Blob { version, id } => {
+                            w.put(&[1, *version])?;
+                            w.put(&id.0)?;
+                            w.u64(*since)
+                        }
                         Form::Forgotten => w.u8(2),
                     }
                 })?;
@@ -245,11 +248,13 @@ impl Upkeep {
 
     /// One of each kind, with its name.
     pub(super) fn samples(run: Run) -> [(&'static str, Self); 10] {
-        let saved =
-            |name: &str, generation, through, form| Saved { name: name.into(), generation, through, form };
+        let saved = |name: &str, through, form| Saved { name: name.into(), through, form, since: 0 };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
-        let list =
-            [saved("new", 0, 0, Form::Needed), saved("old", 0, 3, Form::Forgotten), saved("sum", 2, 7, blob)];
+        let list = [
+            saved("new", 0, Form::Needed),
+            saved("old", 3, Form::Forgotten),
+            Saved { since: 4, ..saved("sum", 7, blob) },
+        ];
         let pulled = |answer| Self::Pulled { from: 3, answer };
         [
             ("HOLDS", Self::Holds(Room::Full, list.into(), Vec::new())),
@@ -273,12 +278,16 @@ fn name(r: &mut Reader<'_>) -> Result<String, DecodeError> {
 }
 
 fn saved(r: &mut Reader<'_>) -> Result<Saved, DecodeError> {
-    let (name, generation, through) = (name(r)?, r.u32("generation")?, number(r, "through")?);
+    let (name, through) = (name(r)?, number(r, "through")?);
     let form = match r.u8("form")? {
         0 => Form::Needed,
         1 => Form::Blob { version: r.u8("version")?, id: BlobId(r.array("blob")?) },
         2 => Form::Forgotten,
         _ => return Err(DecodeError::Invalid("form")),
     };
-    Ok(Saved { name, generation, through, form })
+    let since = if let Form::Blob { .. } = form { number(r, "since")? } else { 0 };
+    if since > through {
+        return Err(DecodeError::Invalid("since"));
+    }
+    Ok(Saved { name, through, form, since })
 }

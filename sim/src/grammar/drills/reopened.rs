@@ -2,7 +2,7 @@
 
 use net_sdk::fold::Fold;
 
-use super::crew::{Crew, KEEP, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{Crew, KEEP, Outcome, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, Kind, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -158,7 +158,34 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
     if closes {
         return crew.shows(2, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty());
     }
-    let has_noted = |node: &&u32| crew.files(**node, SNAPSHOTS, "").iter().any(|it| it.contains(".1_"));
+    let is_new = |file: &String| file.ends_with(".needed") && !file.ends_with(".0.needed");
+    let has_noted = |node: &&u32| crew.files(**node, SNAPSHOTS, "").iter().any(is_new);
     let count = VOTERS.iter().filter(has_noted).count();
     crew.holds("covered: a state opens only when a majority knows of it", count >= 2)
+}
+
+/// A member that is cut off forgets it, and brings it back. The others have a snapshot of far more records by then, and nothing else.
+pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.latest(3)?;
+    crew.world.run_for(WATCH)?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.cuts(3, true);
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1, 2])?;
+    crew.rests(1)?;
+    crew.removes(1, STATE, "");
+    let log = crew.log(3);
+    let opening = crew.has_begun(3, async move {
+        log.forget_fold(Tally::<OLD>::NAME);
+        tally::open(log, OLD).await
+    })?;
+    crew.world.run_for(WATCH)?;
+    crew.cuts(3, false);
+    let state = crew.succeeds("state: it opens after the cut", &opening)?;
+    crew.states.insert(3, state);
+    crew.agree(&[3], &[])
 }

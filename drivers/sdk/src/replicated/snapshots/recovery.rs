@@ -88,11 +88,7 @@ impl Left {
     /// By these files of one fold, the newest last.
     async fn among(store: &Store, files: &[Saved], is_computed: bool) -> Result<Option<Self>, String> {
         let Some(newest) = files.last() else { return Ok(None) };
-        for saved in files
-            .iter()
-            .rev()
-            .filter(|it| *it == newest || it.covers() > 0 && it.generation == newest.generation)
-        {
+        for saved in files.iter().rev().filter(|it| *it == newest || it.covers() > 0) {
             if is_whole(store, saved).await? {
                 return Ok(Some(Self { saved: saved.clone(), file: store.file(saved), is_computed }));
             }
@@ -189,7 +185,9 @@ impl Keeper {
 
     /// Whether the snapshot that had replaced this spare has turned out to be damaged.
     pub(super) fn is_all_that_is_left(&self, spare: &Saved) -> bool {
-        spare.covers() > 0 && self.held(&spare.name) == Some(&spare.note())
+        spare.covers() > 0
+            && self.held(&spare.name) == Some(&self.lost(&spare.name))
+            && spare.replaces(&self.lost(&spare.name))
     }
 
     /// Spares take the places of damaged snapshots, and those that are of no use go. `Err`: one that is needed cannot be read now.
@@ -203,7 +201,7 @@ impl Keeper {
                 Ok(Some((_, list))) => {
                     let form = Form::Blob { version: spare.rank(), id: list.id() };
                     self.hold(Saved { form, ..spare.clone() }, Some(list));
-                    self.replaced.insert(spare.note());
+                    self.replaced.insert(self.lost(&spare.name));
                 }
                 Ok(None) => _ = self.replaced.insert(spare.clone()),
                 Err(why) => {

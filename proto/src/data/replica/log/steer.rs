@@ -674,7 +674,7 @@ mod tests {
     fn snapshot(through: u64) -> Vec<Saved> {
         [Saved {
             name: "sum".into(),
-            generation: 0,
+            since: 0,
             through,
             form: Form::Blob { version: 1, id: BlobId([7; 32]) },
         }]

@@ -149,8 +149,10 @@ impl Replicated {
     /// Notes in a mark which folds are needed. Their files say the same, so nothing waits for it.
     fn promise(&mut self, saved: &[Saved]) {
         let mut names = String::new();
-        for Saved { name, generation, .. } in saved.iter().filter(|it| it.form != Form::Forgotten) {
-            let word = if *generation > 0 { format!("{name}.{generation}") } else { name.clone() };
+        for Saved { name, through, .. } in
+            saved.iter().filter(|it| it.form != Form::Forgotten).map(Saved::note)
+        {
+            let word = if through > 0 { format!("{name}.{through}") } else { name };
             if names.len() + word.len() < MAX_PROMISED {
                 names.extend([&word, " "]);
             }
