@@ -21,6 +21,8 @@ use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
 const AGAIN: Duration = Duration::from_millis(500);
+/// So long an opening waits while another member says that its fold is forgotten. It may take the snapshots of an open fold to end that.
+const DISPUTE: Duration = Duration::from_secs(2);
 /// So long an opening waits for a snapshot that it needs.
 const FIRST_SNAPSHOT: Duration = Duration::from_secs(30);
 /// Between the snapshots for a member that stays full: at first, and at most.
@@ -353,6 +355,7 @@ impl Shelf {
     pub async fn need(&self, name: &str) -> Result<bool, LogError> {
         // Another thread may have forgotten it as it began.
         self.programs().set_forgotten(name, false);
+        let mut disputed = None;
         loop {
             let (tells, too_many) = async_channel::bounded(1);
             self.ask(Ask::Need(name.into(), tells));
@@ -372,7 +375,9 @@ impl Shelf {
                     // Another member may have forgotten it. Then this one is about to do the same, or to bring it back.
                     let (offers, _) = status.and(self.group.offers_now().await)?;
                     let is_known = self.group.status().folds.iter().any(|fold| fold == name);
-                    if is_known && !offers.keys().any(|it| it.name == name && it.form == Form::Forgotten) {
+                    let is_disputed = offers.keys().any(|it| it.name == name && it.form == Form::Forgotten);
+                    if is_known && (!is_disputed || *disputed.get_or_insert(rt::now()) + DISPUTE <= rt::now())
+                    {
                         return Ok(true);
                     }
                     rt::sleep(AGAIN).await;

@@ -75,12 +75,13 @@ impl Summary {
     }
 }
 
-/// What a mark [`FOLDS`] says is needed.
-pub(super) fn folds_in(mark: Option<&[u8]>) -> impl Iterator<Item = Saved> {
+/// What a mark [`FOLDS`] says is needed, and whether a snapshot lay beside that note.
+pub(super) fn folds_in(mark: Option<&[u8]>) -> impl Iterator<Item = (Saved, bool)> {
     let words = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default().split(' ');
     words.filter_map(|word| {
         let (name, since) = word.split_once('.').unwrap_or((word, "0"));
-        Saved::is_name(name).then_some(Saved::needed(name, since.parse().ok()?))
+        let note = Saved::needed(name, since.trim_end_matches('+').parse().ok()?);
+        Saved::is_name(name).then_some((note, since.ends_with('+')))
     })
 }
 

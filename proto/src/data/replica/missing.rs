@@ -15,7 +15,7 @@ pub struct Missing {
     /// The positions before its oldest file of which it has not noted that it removed them. It notes that a moment afterwards: so they are
     /// also here if it was killed just then, or had no room for the note.
     pub records: Option<Range<u64>>,
-    /// The folds that it knew at its last commit, and of which it has no file.
+    /// The folds that it knew at its last commit, and of which it has no file; or only the note that lay beside a snapshot.
     pub folds: Vec<String>,
 }
 
@@ -28,9 +28,11 @@ impl Missing {
 
         let log = inspector.reached().map(|(log, _)| log as u32);
         let held = snapshots.iter().filter_map(|file| Saved::in_file(file));
-        let held = Vec::from_iter(held.filter(|(its, _)| Some(*its) == log).map(|(_, saved)| saved.name));
-        let mut folds = Vec::from_iter(folds_in(inspector.marked(FOLDS)).map(|it| it.name));
-        folds.retain(|name| !held.contains(name));
+        let held = Vec::from_iter(held.filter(|(its, _)| Some(*its) == log).map(|(_, saved)| saved));
+        let is_lost = |(note, had_snapshot): &(Saved, bool)| {
+            held.iter().all(|it| it.name != note.name || *had_snapshot && it == note)
+        };
+        let folds = folds_in(inspector.marked(FOLDS)).filter(is_lost).map(|(note, _)| note.name).collect();
         Self { records: records.filter(|it| !it.is_empty()), folds }
     }
 }

@@ -165,9 +165,8 @@ pub(super) struct Snapshots {
     heard: BTreeMap<EntityId, Vec<Saved>>,
     /// What members said last that it cannot talk to any more.
     away: BTreeMap<EntityId, Vec<Saved>>,
-    /// Folds of which a majority of the voters was seen to know, and since which position; until this copy has them as forgotten, or as
-    /// needed again.
-    known: BTreeMap<String, u64>,
+    /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten.
+    known: BTreeSet<String>,
     /// Those of them which no majority was seen to [have](has) yet.
     fragile: BTreeSet<String>,
     /// See [`Self::gap`]; and what the others say of themselves.
@@ -239,7 +238,7 @@ impl Snapshots {
     }
 
     pub fn known(&self) -> impl Iterator<Item = &String> {
-        self.known.keys()
+        self.known.iter()
     }
 
     pub fn fragile(&self) -> impl Iterator<Item = &String> {
@@ -461,12 +460,10 @@ impl Snapshots {
         let Self { own, heard, known, fragile, gap, gaps, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| entry(own, name).is_some_and(|it| it.form == Form::Forgotten);
-        known.retain(|name, since| {
-            !is_forgotten(name) && entry(own, name).is_none_or(|it| it.begins() <= *since)
-        });
+        known.retain(|name| !is_forgotten(name));
         let all = || own.into_iter().chain(heard.values());
         for Saved { name, .. } in all().flatten() {
-            if known.contains_key(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
+            if known.contains(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
                 continue;
             }
             let since =
@@ -474,7 +471,7 @@ impl Snapshots {
             let lists = voters.iter().map(|node| if *node == me { own } else { heard.get(node) });
             let knowing = lists.filter_map(|list| entry(list, name)).filter(|it| outlasts(it, since));
             if 2 * knowing.count() > voters.len() {
-                known.insert(name.clone(), since);
+                known.insert(name.clone());
                 fragile.insert(name.clone());
             }
         }
@@ -484,7 +481,7 @@ impl Snapshots {
                     if **node == me { (own, Some(&*gap)) } else { (heard.get(node), gaps.get(node)) };
                 list.into_iter().flatten().any(|saved| saved.name == *name && has(saved, gap))
             };
-            known.contains_key(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
+            known.contains(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
         });
     }
 
@@ -610,13 +607,15 @@ mod tests {
         let mut all = known(&[saved(0, Form::Needed)], &[&[saved(0, Form::Forgotten)]]);
         let is_known = |all: &mut Snapshots| {
             all.count(NODES[0], &NODES, &NODES);
-            all.known.contains_key("sum")
+            all.known.contains("sum")
         };
         assert!(!is_known(&mut all));
         all.hear(NODES[2], [blob(5, 1)].into(), 0);
         assert!(is_known(&mut all));
         all.forget(|_| true);
         assert!(is_known(&mut all), "they have it on their disks");
+        all.hold([saved(7, Form::Needed)].into());
+        assert!(is_known(&mut all), "a member that has it open would cease to object to a note");
         all.hold([saved(9, Form::Forgotten)].into());
         assert!(!is_known(&mut all));
     }
@@ -629,7 +628,7 @@ mod tests {
             {
                 let mut all = known(&own, &[&[theirs]]);
                 all.count(NODES[0], &NODES, &NODES[..2]);
-                assert_eq!([all.known.contains_key("sum"), all.has_noted(&NODES[1], NODES[0])], [counts; 2]);
+                assert_eq!([all.known.contains("sum"), all.has_noted(&NODES[1], NODES[0])], [counts; 2]);
             }
         }
     }

@@ -296,6 +296,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a log is closed, or a state opened, just after that was forgotten", reopened::overtaken),
     ("a founder is cut off before its tag has left", founding::only_noted),
     ("a member that lags opens a state again that only it has forgotten", reopened::lagging),
+    ("a name is forgotten elsewhere as a member opens it", reopened::disputed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

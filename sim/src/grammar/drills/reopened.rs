@@ -2,8 +2,10 @@
 
 use net_sdk::fold::Fold;
 
-use super::crew::{Crew, KEEP, Outcome, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::events::{self, CHANNEL};
 use super::tally::{self, Kind, OLD, Tally};
+use super::verify::verify;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -58,6 +60,12 @@ pub(super) fn absent(crew: &mut Crew) -> Outcome {
     open_again(crew)?;
     if crew.case([true, false]) {
         [1, 2].into_iter().try_for_each(|node| crew.stops(node))?;
+        let mut notes = crew.files(2, SNAPSHOTS, "");
+        notes.retain(|file| !crew.snapshots(2).contains(file));
+        crew.holds(
+            "verified: a note does not pass for a snapshot",
+            verify(&crew.folder(2, RECORDS), &notes).is_err(),
+        )?;
         crew.removes(2, SNAPSHOTS, "");
         return goes_on(crew, &[2, 3]);
     }
@@ -188,4 +196,23 @@ pub(super) fn lagging(crew: &mut Crew) -> Outcome {
     let state = crew.succeeds("state: it opens after the cut", &opening)?;
     crew.states.insert(3, state);
     crew.agree(&[3], &[])
+}
+
+/// Member 1 hears that a name is forgotten as it opens that. Its events make no snapshot before the opening has ended.
+pub(super) fn disputed(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let channel = events::open(crew, 1, 50)?;
+    events::publish(crew, 1, &channel, 0..3)?;
+    drop(channel);
+    crew.world.run_for(3 * WATCH)?;
+    crew.elects(2)?;
+    crew.cuts(1, true);
+    crew.log(2).forget_events(CHANNEL);
+    crew.shows(3, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())?;
+    let opening = crew.mesh(1)?.channel(CHANNEL).on(&crew.log(1));
+    let opening = crew.has_begun(1, async move { opening.open().await })?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.cuts(1, false);
+    let _channel = crew.succeeds("events: a name opens", &opening)?;
+    crew.shows(3, "events: the name is back", 4 * WATCH, &|it| !it.folds.is_empty())
 }

@@ -149,10 +149,12 @@ impl Replicated {
     /// Notes in a mark which folds are needed. Their files say the same, so nothing waits for it.
     fn promise(&mut self, saved: &[Saved]) {
         let mut names = String::new();
-        for Saved { name, through, .. } in
-            saved.iter().filter(|it| it.form != Form::Forgotten).map(Saved::note)
-        {
-            let word = if through > 0 { format!("{name}.{through}") } else { name };
+        for saved in saved.iter().filter(|it| it.form != Form::Forgotten) {
+            let word = match (saved.note(), saved.covers()) {
+                (Saved { name, through: 0, .. }, _) => name,
+                (Saved { name, through, .. }, 0) => format!("{name}.{through}"),
+                (Saved { name, through, .. }, _) => format!("{name}.{through}+"),
+            };
             if names.len() + word.len() < MAX_PROMISED {
                 names.extend([&word, " "]);
             }
@@ -162,7 +164,7 @@ impl Replicated {
 
     /// The folds for which this copy has promised to keep records, as its marks have them: the files that say so may be lost.
     pub fn promised(&self) -> Vec<Saved> {
-        folds_in(self.disk.files.marked(FOLDS)).collect()
+        folds_in(self.disk.files.marked(FOLDS)).map(|(note, _)| note).collect()
     }
 
     /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.
