@@ -125,15 +125,19 @@ at 1s on mark "a member, called 0, hands out the jobs" 1 disk 0 slow 300ms for 9
     }
 }
 
+/// Which of these seeds meets both moments changes with any timing, so it goes on until one does.
 #[test]
 fn a_lender_that_was_away_can_serve_alone() {
-    live(&Plan::quiet("replicas", 968, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
-    let reached = marks::take().marks;
-    for mark in
-        ["a member that was away serves alone", "a poll waits for what its bus has flushed at another member"]
-    {
-        assert!(reached.get(mark).is_some_and(|(hits, _)| *hits > 0), "never reached: {mark}");
-    }
+    let moments = [
+        "a member that was away serves alone",
+        "a poll waits for what its bus has flushed at another member",
+    ];
+    let meets_both = |seed| {
+        live(&Plan::quiet("replicas", seed, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
+        let reached = marks::take().marks;
+        moments.into_iter().all(|mark| reached.get(mark).is_some_and(|(hits, _)| *hits > 0))
+    };
+    assert!((168..).step_by(400).take(16).any(meets_both), "never reached in one run: {moments:?}");
 }
 
 #[test]
