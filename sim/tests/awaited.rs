@@ -148,7 +148,7 @@ fn at_a_hole_a_new_member_waits_for_later_voters_also_while_they_are_silent() {
 }
 
 #[test]
-fn a_voter_fetches_the_snapshot_of_a_state_that_a_learner_has_forgotten_unawares() {
+fn a_voter_fetches_the_snapshot_of_a_state_that_a_learner_has_tried_to_forget() {
     let mut all = found(1, 4);
     let _states = [0, 2].map(|host| compute::<Tally<false>>(&mut all, host));
     all.world.partition(&[2], &[0, 1, 3], true);
@@ -159,8 +159,8 @@ fn a_voter_fetches_the_snapshot_of_a_state_that_a_learner_has_forgotten_unawares
     all.world.partition(&[3], &[0], true);
     all.run_for(secs(40));
     let log = all.log(3);
-    all.on(3, async move { log.forget_fold(Tally::<false>::NAME) });
-    all.run_for(secs(2));
+    let forgets = async move { net_sdk::rt::timeout(secs(20), log.forget_fold(Tally::<false>::NAME)).await };
+    assert!(all.on(3, forgets).is_err(), "it hears no majority");
     // The learner is back first.
     all.world.partition(&[3], &[0, 2], false);
     all.run_for(secs(30));

@@ -16,10 +16,10 @@ fn a_name_that_is_served_comes_back_when_a_member_has_forgotten_it_unawares() {
     let [serving, forgetting] = [0, 2].map(|host| all.log(host));
     let _served = serve(&mut all, 0, &serving, 7, 1).unwrap();
     write(&mut all, 100, 10 * MS);
-    all.world.partition(&[2], &[0, 1], true);
+    all.world.partition(&[0], &[1, 2], true);
     all.run_for(secs(60));
-    all.on(2, async move { forgetting.forget_events("7") });
-    all.world.partition(&[2], &[0, 1], false);
+    all.on(2, async move { forgetting.forget_events("7").await }).unwrap();
+    all.world.partition(&[0], &[1, 2], false);
     all.run_for(secs(60));
     all.crash(0);
     restart(&mut all, 1);

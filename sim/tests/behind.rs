@@ -12,7 +12,6 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
-use crate::outcomes::forget_other;
 
 type Count = Tally<true>;
 
@@ -201,8 +200,7 @@ fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
     let mut all = Machines::new(&[""; 3]);
     let _fold = found(&mut all);
     all.open([1], |log| log.voters([id(0)]).keep(KEEP));
-    forget_other(&mut all, 1);
-    all.append(1);
+    fill(&mut all, 1);
     let mesh = all.node(1);
     all.on(1, async move {
         mesh.guard("orders", Guard::new([Right::Force]).by(id(2))).await.expect("a name");
@@ -217,8 +215,11 @@ fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
         .unwrap();
     all.run_for(50 * MS);
     disk.worsen(0, &DiskFault::Slow(secs(6)));
-    let log = all.log(1);
-    all.on(1, async move { log.forget_events("other") });
+    let mesh = all.node(2);
+    let _reads = all.begin(2, async move {
+        let log = mesh.connect(id(1)).await.expect("it is there").log("orders");
+        log.snapshot::<Count>().await.is_ok()
+    });
     all.run_for(10 * MS);
     disk.mend(0);
     all.crash(0);

@@ -127,7 +127,7 @@ fn a_state_that_was_forgotten_opens_only_with_a_snapshot_of_what_it_found_in_mem
     let _state = all.on(0, async move {
         state.close().await;
         rt::sleep(secs(2)).await;
-        log.forget_fold(Tally::<false>::NAME);
+        log.forget_fold(Tally::<false>::NAME).await.unwrap();
         rt::sleep(secs(2)).await;
         log.fold::<Tally<false>>().await.unwrap()
     });
@@ -147,7 +147,7 @@ fn a_state_whose_first_opening_is_given_up_can_be_forgotten_at_once() {
     all.world.disk(0, LOG).worsen(0, &DiskFault::Slow(secs(1)));
     all.on(0, async move {
         assert!(rt::timeout(2_500 * MS, log.fold::<Tally<false>>()).await.is_err());
-        log.forget_fold(Tally::<false>::NAME);
+        log.forget_fold(Tally::<false>::NAME).await.unwrap();
     });
     all.run_for(secs(10));
     assert_eq!(all.status(0).folds, [""; 0]);

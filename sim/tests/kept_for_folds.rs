@@ -123,7 +123,8 @@ fn a_fold_that_is_open_on_another_member_is_not_forgotten() {
     write(&mut all, 100);
     assert_eq!(count(&mut all, 1), 103);
     let log = all.log(1);
-    all.on(1, async move { log.forget_fold("count") });
+    let said = all.on(1, async move { log.forget_fold("count").await });
+    assert_eq!(said, Err(FoldError::StillOpen { name: "count".into(), member: Some(id(0)) }));
     all.run_for(secs(2));
     open(&mut all, [3]);
     assert_eq!(count(&mut all, 3), 103);
@@ -317,7 +318,7 @@ fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
         };
         assert!(log.status().is_full);
         drop(count);
-        log.forget_fold(Count::NAME);
+        log.forget_fold(Count::NAME).await.expect("a note takes no room");
         waits.await.expect("it is committed");
     });
 }

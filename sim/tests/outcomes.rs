@@ -544,12 +544,12 @@ fn a_channel_that_has_begun_behind_hidden_records_outlives_a_restart() {
 }
 
 /// The log has had a channel `other`, and has forgotten it.
-pub fn forget_other(all: &mut Machines, host: u32) {
+fn forget_other(all: &mut Machines, host: u32) {
     let (mesh, log) = (all.node(host), all.log(host));
     all.on(host, async move {
         drop(mesh.channel("other").on(&log).open().await.unwrap());
         rt::sleep(secs(2)).await;
-        log.forget_events("other");
+        log.forget_events("other").await.unwrap();
         rt::sleep(secs(2)).await;
     });
 }
@@ -587,8 +587,10 @@ fn it_costs_nothing_to_forget_names_that_never_were() {
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));
     let log = all.log(0);
     all.on(0, async move {
-        log.forget_events("plant/*");
-        (0..255).for_each(|n| log.forget_fold(&format!("old-{n}")));
+        log.forget_events("plant/*").await.unwrap();
+        for n in 0..255 {
+            log.forget_fold(&format!("old-{n}")).await.unwrap();
+        }
     });
     write(&mut all, 100, MS);
     all.crash(0);
@@ -757,7 +759,7 @@ fn a_name_that_was_forgotten_opens_only_with_a_snapshot_of_what_it_found_in_memo
         all.on(0, async move {
             drop(channel);
             rt::sleep(secs(2)).await;
-            log.forget_events("plant/*");
+            log.forget_events("plant/*").await.unwrap();
             rt::sleep(secs(2)).await;
         });
         write(&mut all, if is_last_forgotten { 0 } else { 100 }, MS);

@@ -225,7 +225,7 @@ fn a_new_name_is_opened_on_a_log_that_has_removed_records_and_a_forgotten_one_is
         old.publish("old", &1).expect("room");
         old.stored().await.expect("it is committed");
         drop(old);
-        log.forget_events("old");
+        log.forget_events("old").await.expect("it is closed");
         for _ in 0..100 {
             log.append(vec![7u8; 8 << 10]).expect("room").await.expect("it is committed");
         }

@@ -547,7 +547,7 @@ fn a_database_holds_records_on_all_members_until_it_is_forgotten() {
     net.write(0, 0..100, 0);
     net.wait(2_000);
     assert!(size(&net.world.disk(2, FOLDER)) > 3 * KEEP, "it never had the database open");
-    net.on(0, async |member| member.log.forget_fold("netdb"));
+    net.on(0, async |member| member.log.forget_fold("netdb").await.expect("it is closed"));
     net.wait(2_000);
     assert!(size(&net.world.disk(2, FOLDER)) < 2 * KEEP);
 }

@@ -96,15 +96,14 @@ fn what_is_open_on_the_member_itself_is_not_forgotten() {
     let log = all.log(0);
     let plant = all.on(0, all.node(0).channel("plant").on(&log).open()).unwrap();
     let _count = open::<Tally<false>>(&mut all, 0).unwrap();
-    let said = warnings::with("is not forgotten", || {
-        all.on(0, async move {
-            log.forget_events("plant");
-            log.forget_fold("count");
-            drop(plant);
-        });
-        all.run_for(secs(10));
-    });
-    assert_eq!((said.len(), all.status(0).folds.len()), (2, 2));
+    let said = all.on(0, async move { [log.forget_events("plant").await, log.forget_fold("count").await] });
+    assert_eq!(
+        said,
+        ["plant", "count"].map(|name| Err(FoldError::StillOpen { name: name.into(), member: None }))
+    );
+    drop(plant);
+    all.run_for(secs(10));
+    assert_eq!(all.status(0).folds.len(), 2);
 }
 
 #[test]
@@ -217,7 +216,7 @@ fn the_last_snapshot_of_a_fold_does_not_undo_that_it_is_forgotten() {
         let log = Log::folder("log").keep(KEEP).open().await.unwrap();
         log.append("one").unwrap();
         drop(log.fold::<Tally<false>>().await.unwrap());
-        log.forget_fold("count");
+        log.forget_fold("count").await.unwrap();
         for _ in 0..72 {
             log.append(vec![7; 1 << 20]).unwrap().await.unwrap();
         }
@@ -255,7 +254,7 @@ fn a_fold_that_was_forgotten_by_mistake_comes_back_on_a_log_at_rest() {
         let disk = all.world.disk(0, format!("{LOG}/snapshots"));
         disk.lack_handles(is_held_up);
         let _again = all.on(0, async move {
-            log.forget_fold("count");
+            assert_eq!(log.forget_fold("count").await.is_err(), is_held_up);
             rt::sleep(secs(2)).await;
             log.fold::<Tally<false>>().await.unwrap()
         });

@@ -42,7 +42,6 @@ use std::time::Duration;
 
 use async_channel::Receiver;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use net_proto::bus::mesh::Entry as Events;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
@@ -58,8 +57,6 @@ use shelf::Shelf;
 
 /// Bytes that a log in memory keeps unless told otherwise.
 const MEMORY: u64 = 64 << 20;
-/// So long a log that is closed waits for its disk to note that folds are forgotten.
-const NOTING: Duration = Duration::from_secs(5);
 
 /// Says where a log is. Made by [`Log::folder`] and [`Log::memory`].
 #[derive(Clone, Debug)]
@@ -278,11 +275,12 @@ impl Log {
         self.inner.hold(&shelf::mark(fold), from.filter(|_| !is_forgotten));
     }
 
-    /// It is forgotten.
-    pub(crate) fn let_go(&self, fold: &str) {
+    /// It is forgotten. Who has computed it last, and may still be writing a snapshot.
+    pub(crate) fn let_go(&self, fold: &str) -> Option<Follower> {
         let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
         followers.get_mut(fold).into_iter().for_each(|it| it.is_forgotten = true);
         self.inner.hold(&shelf::mark(fold), None);
+        followers.get(fold).cloned()
     }
 
     /// Notes which records a fold appends. `Err`: the name of an open one that appends others in the same family.
@@ -315,28 +313,8 @@ impl Log {
 
     /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again. If the disk is
     /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
-    ///
-    /// If folds were [forgotten](Self::forget_fold), a replicated log first takes up to 5 s to note that and to tell the others.
     pub async fn close(&self) {
-        let closing = Closing(&self.inner);
-        if let Some(shelf) = self.shelf().filter(|it| it.has_forgotten() && rt::current().is_some()) {
-            let told = async {
-                shelf.settled().await;
-                // Its question goes behind the note. What is still in a lane that ends is lost.
-                shelf.group.latest().await
-            };
-            _ = rt::timeout(NOTING, told).await;
-        }
-        closing.0.close().await;
-    }
-}
-
-/// A log that begins to close when this is dropped, at the latest.
-struct Closing<'a>(&'a net_shell::log::Log);
-
-impl Drop for Closing<'_> {
-    fn drop(&mut self) {
-        _ = self.0.close().now_or_never();
+        self.inner.close().await;
     }
 }
 

@@ -71,12 +71,14 @@ use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockReadGuardArc};
 pub use net_proto::fold::Skipped;
 use net_proto::fold::{Outcome, Progress};
-use net_proto::replica::MAX_FOLDS;
+use net_proto::identity::EntityId;
+use net_proto::replica::{MAX_FOLDS, SNAPSHOTS};
 use net_shell::log::record_value;
 use net_shell::wait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::log::shelf::{Unforgotten, Unnoted};
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
@@ -229,6 +231,25 @@ pub enum FoldError {
     InUse {
         /// The name.
         name: &'static str,
+    },
+    /// It is not [forgotten](Log::forget_fold), as it is open.
+    #[error(
+        "`{name}` is not forgotten, as it is open on {}: close it there first",
+        .member.map_or("this node".into(), |it| it.to_string())
+    )]
+    StillOpen {
+        /// Of the fold, or of the events.
+        name: String,
+        /// The member of a replicated log; `None`: this program has a handle of it.
+        member: Option<EntityId>,
+    },
+    /// The same, but the member is not known.
+    #[error(
+        "`{name}` is not forgotten, as a member has opened it meanwhile, or has it open and is not heard here: close it on all members first"
+    )]
+    Reopened {
+        /// Of the fold, or of the events.
+        name: String,
     },
     /// A replicated log that trims would keep no records for it.
     #[error(
@@ -447,16 +468,40 @@ impl Log {
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
-    /// a [gap](FoldError::Gap). The other members of a replicated log hear of it, and drop its snapshots. But while one that this node can
-    /// talk to has the fold open, only this node's own claim ends, with a warning: `status().folds` goes on showing the fold.
-    /// It also comes back if a member has a snapshot with records that this copy lacks, and stays if this member has not heard of it yet: so wait for `latest` first.
-    /// While it is open on this node, this only warns. The note of it is written a moment later: [`Self::close`] waits for that, and a log that is just dropped does not.
-    pub fn forget_fold(&self, name: &str) {
-        if self.follower(name).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(name)) {
-            return tracing::warn!(fold = name, "a fold is not forgotten, as it is open: close it first");
+    /// a [gap](FoldError::Gap). Fails with [`FoldError::StillOpen`] while it is open on this node. A name that the log does not know is no error.
+    ///
+    /// On a replicated log `Ok` says that a majority of the voters has forgotten it, and has dropped its snapshots; the other members follow.
+    /// It waits for such a majority without a limit, but needs no leader and no room for a record. It fails with [`FoldError::StillOpen`], and
+    /// all keep what they have, if a member that this one hears has the fold open for another 5 s. One that is away, or does not answer within
+    /// 5 s, is not asked: if it has the fold open, that comes back, or ends with a gap. If it comes back before the call is over, that fails with
+    /// `StillOpen` or [`FoldError::Reopened`], and some members may have dropped their snapshots.
+    ///
+    /// After another error, or if the future is dropped, the fold may be forgotten or not; but no opening that begins later is undone by that.
+    pub async fn forget_fold(&self, name: &str) -> Result<(), FoldError> {
+        self.forget(name, name).await
+    }
+
+    /// The same for a fold that the caller knows by another name.
+    pub(crate) async fn forget(&self, fold: &str, name: &str) -> Result<(), FoldError> {
+        let still_open = |member| FoldError::StillOpen { name: name.into(), member };
+        if self.follower(fold).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(fold)) {
+            return Err(still_open(None));
         }
-        self.shelf().inspect(|shelf| shelf.forget(name, self.inner().reached()));
-        self.let_go(name);
+        let (last, Some(shelf)) = (self.let_go(fold), self.shelf()) else { return Ok(()) };
+        if let Some(last) = last.filter(|it| it.wanted.is_closed()) {
+            _ = last.running.recv().await;
+        }
+        let refused = |why| {
+            let folder = self.path().map(|it| it.join(SNAPSHOTS).display().to_string()).unwrap_or_default();
+            FoldError::Snapshot { folder, why: format!("{why}. Forget `{name}` on another member") }
+        };
+        shelf.forget(fold).await.map_err(|why| match why {
+            Unforgotten::Open(None) => FoldError::Reopened { name: name.into() },
+            Unforgotten::Open(member) => still_open(member),
+            Unforgotten::Unnoted(Unnoted::NoPlace) => refused(format!("they are of {MAX_FOLDS} other folds")),
+            Unforgotten::Unnoted(Unnoted::Disk(why)) => refused(why.to_string()),
+            Unforgotten::Log(why) => why.into(),
+        })
     }
 }
 

@@ -30,8 +30,6 @@ struct Program {
     idle: Option<Instant>,
     /// It has no state that could take the place of a newer one: it waits for one itself, or could not read some records.
     is_short: bool,
-    /// The program has forgotten it since it was last opened.
-    is_forgotten: bool,
 }
 
 impl Programs {
@@ -42,14 +40,6 @@ impl Programs {
     /// The one that was opened last.
     pub fn version(&self, fold: &str) -> Option<u8> {
         self.0.get(fold)?.version
-    }
-
-    pub fn set_forgotten(&mut self, fold: &str, is_forgotten: bool) {
-        self.0.get_mut(fold).into_iter().for_each(|it| it.is_forgotten = is_forgotten);
-    }
-
-    pub fn is_forgotten(&self, fold: &str) -> bool {
-        self.0.get(fold).is_some_and(|it| it.is_forgotten)
     }
 
     pub fn set_short(&mut self, fold: &str, is_short: bool) {

@@ -3,26 +3,28 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use net_proto::exchange::BlobId;
 use net_proto::fold::{Pace, Progress, Snapshot};
+use net_proto::identity::EntityId;
 use net_proto::log::Gone;
-use net_proto::replica::{Form, Opening, Status};
+use net_proto::replica::{Note, Opening, Standing, Status, Step};
 use net_shell::log::{Group, LogError};
+use net_shell::storage::state::StateError;
 
 use super::losses::Losses;
 use super::programs::{Programs, Question};
 use super::settings::Settings;
 use crate::rt;
 
-/// After so long a fold says again that it is needed: the others may have had it as forgotten.
+/// After so long an opening tries again what the disk has refused.
 const AGAIN: Duration = Duration::from_millis(500);
-/// So long an opening waits while another member says that its fold is forgotten. It may take the snapshots of an open fold to end that.
-const DISPUTE: Duration = Duration::from_secs(2);
+/// So long a fold that is to be forgotten may take to close on a member, and a member that is heard to say that it has not opened it.
+const PATIENCE: Duration = Duration::from_secs(5);
 /// So long an opening waits for a snapshot that it needs.
 const FIRST_SNAPSHOT: Duration = Duration::from_secs(30);
 /// Between the snapshots for a member that stays full: at first, and at most.
@@ -31,13 +33,10 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_sec
 /// What a fold wants, beginning with its name; or an operator.
 #[derive(Debug)]
 pub(crate) enum Ask {
-    /// No member is to remove records that are not in a snapshot of it. The channel gets something if the log has too many folds for that,
-    /// and is else closed.
-    Need(String, Sender<()>),
+    /// This copy is to take a note, unless it has a newer one. The channel is closed when that is durable; a message says why it is not.
+    Note(String, Note, Sender<Unnoted>),
     /// Whether the log has ever had such a fold.
     Knows(String, Sender<Known>),
-    /// It needs none any more, unless another member has it open; the log ends at this position.
-    Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     /// True: a caller waits for it, so it is not held back for a member.
     Offer(String, Snapshot, bool, Sender<()>),
@@ -76,6 +75,23 @@ pub(crate) enum Known {
     NoPlace,
 }
 
+/// Why a copy has not taken a note.
+#[derive(Debug)]
+pub(crate) enum Unnoted {
+    /// It has as many other folds as it can.
+    NoPlace,
+    Disk(StateError),
+}
+
+/// Why a fold is not forgotten.
+#[derive(Debug)]
+pub(crate) enum Unforgotten {
+    /// See [`Step::Refuse`].
+    Open(Option<EntityId>),
+    Unnoted(Unnoted),
+    Log(LogError),
+}
+
 /// The snapshots of a replicated log.
 #[derive(Clone, Debug)]
 pub(crate) struct Shelf {
@@ -101,8 +117,6 @@ pub(crate) struct Shelf {
     pub opener: Arc<async_lock::Mutex<Option<(Opening, Settings)>>>,
     /// By such a name: held by who appends its events.
     pub turns: Arc<Mutex<BTreeMap<String, Arc<async_lock::Mutex<()>>>>>,
-    /// The program has forgotten a fold. The status may not show that yet.
-    pub has_forgotten: Arc<AtomicBool>,
     /// By the name of the fold.
     pub calls: Arc<Mutex<BTreeMap<String, Call>>>,
     /// What other members wait for.
@@ -333,58 +347,69 @@ impl Shelf {
         answered.recv().await.is_ok()
     }
 
-    /// See [`Ask::Forget`].
-    pub fn forget(&self, name: &str, last: u64) {
-        self.programs().set_forgotten(name, !net_proto::planted!(LastSnapshotRevives));
-        self.has_forgotten.store(true, Ordering::Relaxed);
-        self.ask(Ask::Forget(name.into(), last));
+    /// See [`Ask::Note`]. It is asked for at once.
+    fn note(&self, name: &str, note: Note) -> Receiver<Unnoted> {
+        let (tells, refused) = async_channel::bounded(1);
+        self.ask(Ask::Note(name.into(), note, tells));
+        refused
     }
 
-    /// Whether [`Self::settled`] may have to wait.
-    pub fn has_forgotten(&self) -> bool {
-        self.has_forgotten.load(Ordering::Relaxed) && !net_proto::planted!(ForgettingOvertaken)
-    }
-
-    /// Waits until the disk has had its turn with all that was asked, and the copy has told the others what came of it.
-    pub async fn settled(&self) {
-        self.affirms(Ask::Flush).await;
-        _ = self.group.offers_now().await;
+    /// Once the copy knows of all notes that it has taken, and which folds are open here.
+    async fn standing(&self, name: &str) -> Result<Standing, LogError> {
+        self.group.offers_now().await.map(|_| self.group.standing(name))
     }
 
     /// Waits until a majority of the voters keeps the records for this fold. False: the log has too many folds for that.
     pub async fn need(&self, name: &str) -> Result<bool, LogError> {
-        // Another thread may have forgotten it as it began.
-        self.programs().set_forgotten(name, false);
-        let mut disputed = None;
         loop {
-            let (tells, too_many) = async_channel::bounded(1);
-            self.ask(Ask::Need(name.into(), tells));
-            if self.has_forgotten() {
-                self.settled().await;
+            let standing = self.standing(name).await?;
+            let (note, is_over) = standing.opening();
+            // The others may be a majority while this disk hangs.
+            let refused = self.note(name, note);
+            if is_over {
+                return Ok(true);
             }
-            let is_in_vain = async {
-                let is_in_vain = too_many.recv().await.is_ok();
-                if !is_in_vain {
-                    rt::sleep(AGAIN).await;
-                }
-                is_in_vain
+            let refused = async {
+                let Ok(why) = refused.recv().await else { return pending().await };
+                why
             };
-            let known = self.group.until(|status: &Status| status.folds.iter().any(|fold| fold == name));
-            match rt::first(known, is_in_vain).await {
-                Ok(status) => {
-                    // Another member may have forgotten it. Then this one is about to do the same, or to bring it back.
-                    let (offers, _) = status.and(self.group.offers_now().await)?;
-                    let is_known = self.group.status().folds.iter().any(|fold| fold == name);
-                    let is_disputed = offers.keys().any(|it| it.name == name && it.form == Form::Forgotten);
-                    if is_known && (!is_disputed || *disputed.get_or_insert(rt::now()) + DISPUTE <= rt::now())
-                    {
-                        return Ok(true);
-                    }
-                    rt::sleep(AGAIN).await;
+            match rt::first(self.group.standing_changes(name, standing), refused).await {
+                Ok(changed) => changed?,
+                Err(Unnoted::NoPlace) => {
+                    tracing::warn!(fold = %name, "a replicated log has too many folds to keep records for this one");
+                    return Ok(false);
                 }
-                Err(true) => return Ok(false),
-                Err(false) => {}
+                Err(Unnoted::Disk(_)) => {
+                    _ = rt::timeout(AGAIN, self.group.standing_changes(name, standing)).await
+                }
             }
+        }
+    }
+
+    /// Waits until a majority of the voters keeps nothing for this fold.
+    pub async fn forget(&self, name: &str) -> Result<(), Unforgotten> {
+        // An opening that was given up may have asked for a note, or offered a snapshot.
+        self.affirms(Ask::Flush).await;
+        let (mut before, mut until, mut written) = (Standing::default(), rt::now() + PATIENCE, None);
+        loop {
+            let standing = self.standing(name).await.map_err(Unforgotten::Log)?;
+            if standing.has_moved_since(&before) {
+                (before, until) = (standing, rt::now() + PATIENCE);
+            }
+            let is_patient = rt::now() < until;
+            match standing.forgetting(written, is_patient) {
+                Step::Write(note) => {
+                    written = Some(note);
+                    if let Ok(why) = self.note(name, note).recv().await {
+                        return Err(Unforgotten::Unnoted(why));
+                    }
+                }
+                Step::Wait => {}
+                Step::Refuse(member) => return Err(Unforgotten::Open(member)),
+                Step::Done => return Ok(()),
+            }
+            let is_over = async { if is_patient { not_before(until).await } else { pending().await } };
+            _ = rt::first(self.group.standing_changes(name, standing), is_over).await;
         }
     }
 
@@ -460,7 +485,7 @@ impl Shelf {
     /// disks may refuse the snapshot, or the state fit none.
     pub async fn secure(&self, name: &str) {
         let secured = async {
-            // That of a fold which was forgotten has to go further than the log had come by then.
+            // The disk may refuse it for a while.
             while !self.cover_gone(name).await {
                 rt::sleep(AGAIN).await;
             }

@@ -19,6 +19,7 @@ use super::backlog::Backlog;
 use super::checkpoint::Checkpoint;
 use super::mark::{Mark, Server, major};
 use super::{LONG, ReplicatedLog, pause};
+use crate::fold::FoldError;
 use crate::log::shelf::{Handle, InUse, Known, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::offers::Offers;
@@ -193,10 +194,10 @@ impl Outlet {
 
 impl ReplicatedLog {
     /// Keeps no more records for the events of this [channel](crate::channel::Opening::on), or of this name of the bus, which no member serves
-    /// any more; nothing happens while one is known to, be it this one. The others hear of it.
+    /// any more. It waits and fails as [`Log::forget_fold`](crate::Log::forget_fold) does.
     /// Once the log has removed records, the name cannot be opened on it again.
-    pub fn forget_events(&self, name: &str) {
-        self.forget_fold(&Image::fold(name));
+    pub async fn forget_events(&self, name: &str) -> Result<(), FoldError> {
+        self.forget(&Image::fold(name), name).await
     }
 
     /// Its name, if every member of the mesh may keep a copy, and so have all events in it.
@@ -375,7 +376,7 @@ impl Keeper {
         if !reading.is_early && (is_fragile || !has_snapshot && (self.shelf.every.is_some() || is_first)) {
             // For those that were removed meanwhile.
             self.catch_up(reading, age, self.log.barrier().await?).await?;
-            // Only a snapshot behind its end takes the place of a note that the name is needed again.
+            // The records that are gone may end with some that are not for readers.
             let hidden = is_fragile.then(|| self.shelf.group.hides(reading.at, reading.at).now_or_never());
             if let Some(further) = hidden {
                 self.pass_hidden(reading, further.unwrap_or(reading.at));

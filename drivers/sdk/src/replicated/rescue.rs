@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_channel::Receiver;
 use futures_util::future::join_all;
 use net_proto::identity::EntityId;
-use net_proto::replica::{Saved, Status};
+use net_proto::replica::Status;
 use net_shell::log::Group;
 
 use crate::log::losses::Losses;
@@ -97,23 +97,6 @@ impl Rescue {
                 _ = rt::timeout(MAKING, shelf.cover_gone(&fold)).await;
                 // Whoever opens it next waits for this.
                 pause = if is_open_elsewhere || shelf.is_open(&fold) { pause } else { AGAIN };
-                rt::sleep(pause).await;
-                pause = SELDOM.min(pause * 2);
-            }
-        })
-    }
-
-    /// Asks this node's own fold, for one that replaces the note that it is forgotten. It does not end.
-    pub fn own(shelf: &Shelf, note: &Saved) -> Self {
-        let (shelf, fold, next) = (shelf.clone(), note.name.clone(), note.through + 1);
-        tracing::warn!(%fold, "another member has forgotten a fold that is open here, so it comes back");
-        Self::spawn(async move {
-            let mut pause = AGAIN;
-            loop {
-                if shelf.group.status().committed < next {
-                    _ = shelf.group.barrier().await;
-                }
-                shelf.make(&fold, next..next + 1, Losses::only(next..next + 1)).await;
                 rt::sleep(pause).await;
                 pause = SELDOM.min(pause * 2);
             }

@@ -18,22 +18,21 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
-use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
+use net_proto::replica::{Form, Keeping, Note, Offers, Saved};
 use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::Rescue;
-use super::store::{Store, list_of};
+use super::store::{Listed, Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Shelf, Wish};
+use crate::log::shelf::{Ask, Shelf, Unnoted, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
-use forgetting::reopening;
 use loads::Load;
 pub(super) use recovery::set_aside;
 
@@ -66,7 +65,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         round,
         at_leader,
         opener: Arc::default(),
-        has_forgotten: Arc::default(),
         turns,
         calls,
         wishes,
@@ -83,8 +81,8 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         mesh: mesh.clone(),
         opened: mesh.rt().now(),
         tells,
+        notes: BTreeMap::new(),
         held: BTreeMap::new(),
-        since: BTreeMap::new(),
         lists: BTreeMap::new(),
         origins: BTreeMap::new(),
         inquiries: BTreeMap::new(),
@@ -94,10 +92,9 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         replaced: BTreeSet::new(),
         spares: BTreeSet::new(),
         offers: Offers::new(),
-        own: Vec::new(),
+        due: BTreeMap::new(),
         loads: Vec::new(),
         late: BTreeMap::new(),
-        objections: BTreeMap::new(),
         in_vain: BTreeMap::new(),
         is_refused: false,
     };
@@ -185,10 +182,10 @@ struct Keeper {
     mesh: Mesh,
     opened: rt::Instant,
     tells: Sender<News>,
-    /// By the name of the fold: what is durable,
+    /// By the name of the fold: its note, for all of which anything is durable;
+    notes: BTreeMap<String, Note>,
+    /// what else is, unless it is forgotten,
     held: BTreeMap<String, (Saved, Option<Running>)>,
-    /// from which position on it is needed again, if it was ever forgotten; that note stays beside a snapshot,
-    since: BTreeMap<String, u64>,
     /// which chunks that has,
     lists: BTreeMap<String, Arc<List>>,
     /// which program made it, once a fold here has asked,
@@ -205,14 +202,12 @@ struct Keeper {
     replaced: BTreeSet<Saved>,
     /// See [`Self::give_up_spares`].
     spares: BTreeSet<Saved>,
+    /// The snapshots and the notes that the copy should take.
     offers: Offers,
-    /// That this node's folds are needed, or forgotten, until the folder says so.
-    own: Vec<Saved>,
+    due: BTreeMap<String, Note>,
     loads: Vec<Load>,
     /// See [`Self::make_up`].
     late: BTreeMap<String, Rescue>,
-    /// By the note that a fold is forgotten, which is in use here.
-    objections: BTreeMap<Saved, Rescue>,
     /// By the name of the fold: when all members last said that their states lack a record.
     in_vain: BTreeMap<String, rt::Instant>,
     /// The disk has refused a snapshot, and no other was tried since.
@@ -234,40 +229,44 @@ impl Keeper {
             // Nothing tells when a voter is back for which a fold waits, nor when a majority knows one that is not noted here.
             let are_noted = self.fetching.keys().all(|name| self.held.contains_key(name));
             let is_settled = is_settled && self.loads.is_empty() && self.remaking.is_empty() && are_noted;
-            // Nor when a fold is closed of which a snapshot is wished, or that others have forgotten.
-            let is_settled = is_settled && self.shelf.wishes().is_empty() && self.objections.is_empty();
+            // Nor when a fold is closed of which a snapshot is wished.
+            let is_settled = is_settled && self.shelf.wishes().is_empty();
             let is_settled = is_settled && self.spares.is_empty();
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             // Offers go before the folds of this node, which may always have another snapshot.
-            let others = rt::first(told.recv(), self.group.offers(&self.offers));
+            let offers = rt::first(self.group.notes(&self.due), self.group.offers(&self.offers));
+            let others = rt::first(told.recv(), offers);
             let next = rt::first(others, rt::first(asked.recv(), again)).await;
             match next {
                 Ok(Ok(Ok(news))) => self.heard(news).await,
-                Ok(Err(Ok(offers))) => self.offers = offers,
+                Ok(Err(Ok(Ok(due)))) => self.due = due,
+                Ok(Err(Err(Ok(offers)))) => self.offers = offers,
                 Err(Ok(Ok(ask))) => self.asked(ask).await,
                 Err(Err(())) => {}
-                Ok(Ok(Err(_)) | Err(Err(_))) | Err(Ok(Err(_))) => return,
+                Ok(Ok(Err(_)) | Err(Ok(Err(_)) | Err(Err(_)))) | Err(Ok(Err(_))) => return,
             }
         }
     }
 
     /// Finds the newest of each fold that is whole. `insists`: it fails if one cannot be read.
     async fn open(&mut self, insists: bool) -> Result<(), StateError> {
-        let (found, orphans) = self.store.list().await?;
+        let Listed { found, notes, unfiled, orphans } = self.store.list(self.promised()).await?;
         if !orphans.is_empty() {
             drop(rt::spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
         }
-        for note in found.iter().chain(&self.group.promised()).filter(|it| it.form == Form::Needed) {
-            self.since.insert(note.name.clone(), note.through.max(self.lost(&note.name).through));
+        for (name, note) in notes {
+            if unfiled.contains(&name) {
+                _ = self.store.note(&name, note, Note::default()).await;
+            }
+            self.notes.insert(name, note);
         }
         for saved in found.into_iter().rev() {
             // A newer one may be damaged, or cannot be read.
-            let lost = self.lost(&saved.name);
+            let lost = Saved::empty(&saved.name);
             let is_lost = self.held(&saved.name) == Some(&lost);
-            let may_stand_in = is_lost && saved.covers() > 0 && saved.replaces(&lost);
+            let may_stand_in = is_lost && saved.covers() > 0;
             match saved.form {
-                _ if self.stays_beside(&saved) => {}
                 _ if self
                     .held(&saved.name)
                     .is_some_and(|held| self.store.file(held) == self.store.file(&saved)) => {}
@@ -288,7 +287,7 @@ impl Keeper {
                         self.hold(lost, None);
                     }
                 },
-                Form::Needed | Form::Forgotten => self.hold(saved, None),
+                Form::Empty => self.hold(saved, None),
             }
         }
         self.miss_lost_files().await;
@@ -296,14 +295,23 @@ impl Keeper {
         Ok(())
     }
 
+    /// The notes in the marks of the copy.
+    fn promised(&self) -> BTreeMap<String, Note> {
+        let mut promised = self.group.promised();
+        if net_proto::planted!(OldNoteWins) {
+            promised.values_mut().for_each(|note| *note = Note::default());
+        }
+        promised
+    }
+
     /// A snapshot whose file is gone counts as damaged. The copy still votes, and may be the only one of a majority that knows of its fold.
     async fn miss_lost_files(&mut self) {
-        for note in self.group.promised() {
-            if !self.held.contains_key(&note.name) {
+        for (name, note) in self.notes.clone() {
+            if !note.is_forgotten() && !self.held.contains_key(&name) {
                 let form = Form::Blob { version: 0, id: BlobId([0; 32]) };
-                self.lose(Saved { form, ..note.clone() }).await;
+                self.lose(Saved { form, ..Saved::empty(&name) }).await;
                 // Nobody can be told which one it was.
-                self.remaking.remove(&note.name);
+                self.remaking.remove(&name);
             }
         }
     }
@@ -312,9 +320,9 @@ impl Keeper {
         self.held.get(name).map(|(saved, _)| saved)
     }
 
-    /// One fold too many is not: the copy would hear of it in the place of another one, and remove what that needs.
     fn is_better(&self, saved: &Saved) -> bool {
-        self.held(&saved.name).map_or(self.held.len() < MAX_FOLDS, |held| saved.replaces(held))
+        let is_new = || !self.is_forgotten(&saved.name) && self.has_place(&saved.name);
+        self.held(&saved.name).map_or_else(is_new, |held| saved.replaces(held))
     }
 
     /// The same for a snapshot of another member. The copy offers one of an older program only if what is held does not reach its records.
@@ -335,9 +343,11 @@ impl Keeper {
         let round = bytes.checked_ilog2().filter(|_| whole.clone().count() > 1).map_or(0, |bits| 1 << bits);
         self.shelf.round.store(round, Ordering::Relaxed);
         *self.shelf.whole.lock().unwrap_or_else(PoisonError::into_inner) = whole.collect();
-        let told = |held: &Saved| self.remaking.get(&held.name).map_or(held, |(damaged, _)| damaged).clone();
-        let spare = self.spares.iter().map(Saved::covers).min();
-        let all = self.held.values().map(|(held, _)| self.with_note(told(held)));
+        let told = |(name, note): (&String, &Note)| {
+            let held = self.remaking.get(name).map(|(damaged, _)| damaged).or(self.held(name));
+            Saved { note: *note, ..held.cloned().unwrap_or_else(|| Saved::empty(name)) }
+        };
+        let (all, spare) = (self.notes.iter().map(told), self.spares.iter().map(Saved::covers).min());
         self.group.saved(all.collect(), bytes, spare);
     }
 
@@ -349,9 +359,7 @@ impl Keeper {
 
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
-        if saved.covers() == 0 {
-            self.set_since(&saved.note());
-        }
+        self.notes.entry(saved.name.clone()).or_default();
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
         let is_left = |wish: &Wish| wish.name == saved.name && wish.through() > saved.covers();
@@ -388,12 +396,12 @@ impl Keeper {
     async fn remove_replaced(&mut self) {
         for old in mem::take(&mut self.replaced) {
             let (file, held) = (self.store.file(&old), self.held(&old.name));
-            if held.is_some_and(|held| self.store.file(held) == file) || self.stays_beside(&old) {
+            if held.is_some_and(|held| self.store.file(held) == file) {
                 continue;
             }
-            // Without that note only a damaged file says at the next start that its fold is needed.
-            let note = self.lost(&old.name);
-            let is_noted = held != Some(&note) || self.store.write(&note, Vec::new()).await.is_ok();
+            // Without that file only a damaged one says at the next start that its fold is needed.
+            let empty = Saved::empty(&old.name);
+            let is_noted = held != Some(&empty) || self.store.write(&empty, Vec::new()).await.is_ok();
             if !is_noted || !self.store.is_removed(file).await {
                 self.replaced.insert(old);
             }
@@ -412,7 +420,7 @@ impl Keeper {
     /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged or gone, and is fetched from other members");
-        self.hold(self.lost(&saved.name), None);
+        self.hold(Saved::empty(&saved.name), None);
         if self.shelf.every.is_some() {
             self.shelf.call_for(&saved.name, true);
         }
@@ -459,7 +467,7 @@ impl Keeper {
             }
             News::Damaged(_) => {}
             // As if they had been closed: what is held here protects what they need.
-            News::Started => self.held.keys().for_each(|name| self.shelf.release(name)),
+            News::Started => self.notes.keys().for_each(|name| self.shelf.release(name)),
             // The disk of the only member that offers it may hang, or be unable to read.
             News::Stalled(saved) => self.group.stalled(saved),
         }
@@ -467,9 +475,13 @@ impl Keeper {
 
     async fn asked(&mut self, ask: Ask) {
         match ask {
-            Ask::Need(name, too_many) => self.need(name, &too_many),
+            Ask::Note(name, _, refused) if !self.has_place(&name) => _ = refused.try_send(Unnoted::NoPlace),
+            Ask::Note(name, note, refused) => {
+                if let Err(why) = self.take_note(&name, note).await {
+                    _ = refused.try_send(Unnoted::Disk(why));
+                }
+            }
             Ask::Knows(name, answer) => _ = answer.try_send(self.knows(&name).await),
-            Ask::Forget(name, last) => self.forget(name, last).await,
             Ask::Recover(_, done) if done.is_closed() => {}
             Ask::Recover(log, done) => {
                 if let Err(why) = Box::pin(self.recover(log, &done)).await {
@@ -523,8 +535,8 @@ impl Keeper {
                     piece => _ = answer.try_send((id, piece.ok().flatten())),
                 }
             }
-            // The last one of a fold that was dropped would bring it back.
-            Ask::Offer(name, ..) if self.shelf.programs().is_forgotten(&name) => {}
+            // Its opening was given up, and the program may have forgotten it since.
+            Ask::Offer(name, ..) if !self.notes.contains_key(&name) && !self.shelf.is_open(&name) => {}
             Ask::Offer(name, snapshot, is_awaited, done) => {
                 let progress = snapshot.progress.clone();
                 let is_reached = |wish: &&Wish| wish.name == name && wish.through() <= progress.through();
@@ -562,14 +574,8 @@ impl Keeper {
         let Some(version) = self.rank_among_others(&name, &origin, version, is_taken_back).await else {
             return;
         };
-        let saved = Saved { name, through, form: Form::Blob { version, id: list.id() }, since: 0 };
+        let saved = Saved { through, form: Form::Blob { version, id: list.id() }, ..Saved::empty(&name) };
         if !self.is_better(&saved) {
-            return;
-        }
-        if let Some(note) = self.held(&saved.name).and_then(reopening)
-            && self.take_note(note).await.is_err()
-        {
-            _ = again.try_send(());
             return;
         }
         if net_proto::planted!(SnapshotGoesFirst)
@@ -732,31 +738,14 @@ impl Keeper {
         // A fetch goes on as long as it can, also if there is something better by now.
         self.fetching.retain(|_, (saved, _)| offers.contains_key(saved));
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
-        let (mut notes, mut objections) = (self.own.clone(), mem::take(&mut self.objections));
-        notes.extend(self.offers.keys().filter(|it| it.form == Form::Needed && it.through > 0).cloned());
-        for (name, mut saved) in best {
-            // Who said so had not heard this member. What is held here may soon be the only snapshot.
-            if saved.form == Form::Forgotten && self.is_in_use(name) {
-                let objection = objections.remove(saved).unwrap_or_else(|| Rescue::own(&self.shelf, saved));
-                self.objections.insert(saved.clone(), objection);
-                // That takes a commit, which may wait for this copy, and this for a snapshot.
-                let Some(next) = offers.keys().rfind(|it| it.name == *name && it.covers() > 0) else {
-                    continue;
-                };
-                saved = next;
-            }
+        let mut unnoted = Vec::new();
+        for (name, saved) in best {
             // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
             // for a new one: it may begin behind records that are gone, and only its snapshot says so.
-            match self.held(name).filter(|_| saved.covers() > 0) {
-                None if saved.covers() > 0 && self.group.status().folds.contains(name) => {
-                    notes.push(saved.note())
-                }
-                held => notes.extend(held.and_then(reopening)),
+            if self.held(name).is_none() && self.group.status().folds.contains(name) {
+                unnoted.push(name);
             }
             match (self.fetching.get(name), saved.form) {
-                (Some(_), Form::Forgotten) if net_proto::planted!(FetchHidesNote) => {}
-                // Also during a fetch, which it ends.
-                (_, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
                 (Some((saved, running)), _) => {
                     let from = offers.get(saved).cloned().unwrap_or_default();
                     self.port.tell(Command::From { shelf: running.on.shelf, from });
@@ -764,14 +753,15 @@ impl Keeper {
                 (None, Form::Blob { id, .. }) => {
                     self.fetch(saved, id, offers.get(saved).cloned().unwrap_or_default())
                 }
+                (None, Form::Empty) => {}
             }
         }
         self.remove_parts().await;
         let answered = self.answer().await;
-        for saved in notes {
-            self.take_note(saved).await?;
+        self.take_due_notes().await?;
+        for name in unnoted {
+            self.take_note(name, Note::default()).await?;
         }
-        self.own.clear();
         self.make_up();
         answered
     }
@@ -779,10 +769,9 @@ impl Keeper {
     /// Gives the room back of fetches that were overtaken, as by this node's own fold. No other one may ever come.
     async fn remove_parts(&mut self) {
         for (name, saved) in mem::take(&mut self.parts) {
+            let is_better = |held: &Saved| held.through >= saved.through && !saved.replaces(held);
             let is_overtaken = !self.fetching.contains_key(&name)
-                && self
-                    .held(&name)
-                    .is_some_and(|held| held.through >= saved.through && !saved.replaces(held));
+                && (self.held(&name).is_some_and(is_better) || self.is_forgotten(&name));
             if !is_overtaken || !self.store.is_removed(self.store.part(&name, true)).await {
                 self.parts.insert(name, saved);
             }

@@ -1,5 +1,6 @@
 //! The files with the snapshots that the members of a log pass on, and how one is given to the exchange and taken from it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::exchange::{Command, Event, Exchange, Has, List, State};
 use net_proto::fold::Snapshot;
-use net_proto::replica::{Form, SNAPSHOTS, Saved};
+use net_proto::replica::{Form, Note, SNAPSHOTS, Saved};
 use net_proto::storage::{StoreError, StoreOp, Stored};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
@@ -24,6 +25,19 @@ const CHUNK: usize = 256 << 10;
 pub(super) fn list_of(bytes: &[u8]) -> Option<List> {
     let mut list = List::new();
     bytes.chunks(CHUNK).all(|chunk| list.add(chunk)).then_some(list)
+}
+
+/// See [`Store::list`].
+#[derive(Default)]
+pub(super) struct Listed {
+    /// Of the folds that are not forgotten: by name, the newest of each last; of ids only the first bytes.
+    pub found: Vec<Saved>,
+    /// The newest one of each fold; the first one may be left out.
+    pub notes: BTreeMap<String, Note>,
+    /// The folds of which only the marks have that.
+    pub unfiled: BTreeSet<String>,
+    /// Files that lay beside other ones of the log. They stay, as those may be put back.
+    pub orphans: Vec<String>,
 }
 
 /// The folder with the snapshots of one copy. It is open only while it is used.
@@ -70,21 +84,39 @@ impl Store {
         Ok(last)
     }
 
-    /// What the folder has, by name, the newest of each last; of ids only the first bytes. What is of no use is removed; parts stay, for the next fetch.
-    /// So do the files that lay beside other ones of the log, which are named second: those may be put back.
-    pub async fn list(&self) -> Result<(Vec<Saved>, Vec<String>), StateError> {
-        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Default::default()) };
-        let (mut found, mut orphans, own) = (Vec::new(), Vec::new(), format!("{:08x}.", self.log));
+    /// What the folder has. What is of no use is removed; parts stay, for the next fetch. Of the notes that were `promised` the files may be lost.
+    pub async fn list(&self, promised: BTreeMap<String, Note>) -> Result<Listed, StateError> {
+        let (mut all, own) = (Listed { notes: promised, ..Listed::default() }, format!("{:08x}.", self.log));
+        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(all) };
+        let (files, orphans): (Vec<_>, _) = files.into_iter().partition(|file| file.starts_with(&own));
+        for (_, name, note) in files.iter().filter_map(|file| Note::in_file(file)) {
+            all.notes.entry(name.into()).and_modify(|newest| *newest = note.max(*newest)).or_insert(note);
+        }
+        let has_file =
+            |(name, note): (&String, &Note)| note.file(self.log, name).is_none_or(|it| files.contains(&it));
+        all.unfiled = all.notes.iter().filter(|it| !has_file(*it)).map(|(name, _)| name.clone()).collect();
+        let is_needed = |name: &str| !all.notes.get(name).is_some_and(|note| note.is_forgotten());
         for file in files {
-            match self.parse(&file) {
-                Some(saved) => found.push(saved),
-                None if self.fetched_in(&file).is_some() => {}
-                None if !file.starts_with(&own) => orphans.push(file),
-                None => self.remove(file).await,
+            match (self.parse(&file), Note::in_file(&file)) {
+                (Some(saved), _) if is_needed(&saved.name) => all.found.push(saved),
+                (_, Some((_, name, note))) if all.notes.get(name) == Some(&note) => {}
+                _ if self.fetched_in(&file).is_some_and(is_needed) => {}
+                _ => self.remove(file).await,
             }
         }
-        found.sort_unstable();
-        Ok((found, orphans))
+        all.found.sort_unstable();
+        Ok(Listed { orphans, ..all })
+    }
+
+    /// Makes the file of a note, and then removes that of the `old` one.
+    pub async fn note(&self, name: &str, note: Note, old: Note) -> Result<(), StateError> {
+        if let Some(file) = note.file(self.log, name) {
+            self.len(&file).await?;
+        }
+        if let Some(file) = old.file(self.log, name) {
+            self.remove(file).await;
+        }
+        Ok(())
     }
 
     /// The folds of which a fetch has left something.

@@ -18,7 +18,8 @@ use net_proto::identity::EntityId;
 use net_proto::log::{MAX_WAITING, Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::{
-    Keeping, NAMED, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts,
+    Keeping, NAMED, Note, Offers, Opening, Outcome, Replicated, Saved, Site, Standing, Standings, Status,
+    Submission, Timeouts,
 };
 use net_proto::time::{Duration, Instant};
 
@@ -94,6 +95,7 @@ pub(super) struct Desk {
     offers: Offers,
     saved: Option<(Vec<Saved>, u64, Option<u64>)>,
     lends: bool,
+    standings: Standings,
     /// Whether the disk refuses snapshots, if that is news.
     refused: Option<bool>,
     /// Snapshots that did not come.
@@ -108,7 +110,7 @@ pub(super) struct Desk {
     /// Position of the last record in the files, committed or not.
     end: u64,
     /// See [`Group::promised`].
-    promised: Vec<Saved>,
+    promised: BTreeMap<String, Note>,
     /// See [`Group::gone`].
     gone: u64,
     /// Readers may have come so far before the copy was opened; 0 once it is known to have all that they saw.
@@ -301,8 +303,8 @@ impl Group {
         lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.gone)
     }
 
-    /// The folds for which the copy had promised to keep records when it was opened.
-    pub fn promised(&self) -> Vec<Saved> {
+    /// The notes about folds that the marks of the copy had when it was opened.
+    pub fn promised(&self) -> BTreeMap<String, Note> {
         lock(&self.0.state).desk.as_ref().map(|desk| desk.promised.clone()).unwrap_or_default()
     }
 
@@ -472,6 +474,26 @@ impl Group {
         self.when(move |_, desk| is(desk).then(|| (desk.offers.clone(), desk.voters_heard))).await
     }
 
+    /// What this copy knows of the notes about a fold. It may not have [dealt with](Self::offers_now) all that it was told.
+    pub fn standing(&self, fold: &str) -> Standing {
+        lock(&self.0.state).desk.as_ref().map(|desk| desk.standings.of(fold)).unwrap_or_default()
+    }
+
+    /// Waits until that is no longer this. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn standing_changes(&self, fold: &str, known: Standing) -> Result<(), LogError> {
+        self.when(|_, desk| (desk.standings.of(fold) != known).then_some(())).await
+    }
+
+    /// Whether this copy should take a note about that fold.
+    pub fn is_due(&self, fold: &str) -> bool {
+        lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.standings.due.contains_key(fold))
+    }
+
+    /// Waits until the notes that this copy should take are others than these. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn notes(&self, known: &BTreeMap<String, Note>) -> Result<BTreeMap<String, Note>, LogError> {
+        self.when(|_, desk| (desk.standings.due != *known).then(|| desk.standings.due.clone())).await
+    }
+
     /// Waits until the log has let go of its files.
     pub async fn closed(&self) {
         self.0.closed().await;
@@ -500,7 +522,7 @@ impl Log {
         planes: Arc<Planes<Builtin>>,
         folder: &Path,
         how: Replicating,
-        found: impl Fn(u64, Range<u64>, Vec<Saved>) -> F,
+        found: impl Fn(u64, Range<u64>, BTreeMap<String, Note>) -> F,
     ) -> Result<(Self, Group), LogError> {
         let name = folder.display().to_string();
         let mut storage = runtime
@@ -547,6 +569,7 @@ impl Log {
             offers: Offers::new(),
             saved: None,
             lends: false,
+            standings: Standings::default(),
             refused: None,
             stalled: Vec::new(),
             open: None,

@@ -9,7 +9,7 @@ use super::lineage::Lineage;
 use super::message::{MAX_EARLIER, MAX_RUNS, Message};
 use super::reserve::{MARKS, Outlook, Reserve};
 use super::wire::is_own;
-use super::{Hole, Kept, Saved, Write};
+use super::{Hole, Kept, Note, Write};
 use crate::codec::Wire;
 use crate::log::{Files, REPLICA, Run};
 use crate::time::Instant;
@@ -20,7 +20,7 @@ pub(super) const SUMMARY: &[u8] = b"replica:summary";
 pub(super) const EARLIER: &[u8] = b"replica:earlier";
 /// The key of the mark with the [`Lineage`], as its message has it.
 const LINEAGE: &[u8] = b"replica:lineage";
-/// The key of the mark with the names of the folds that are not forgotten. Spaces part them.
+/// The key of the mark with the names of the folds, and their notes. Spaces part them.
 pub(super) const FOLDS: &[u8] = b"replica:folds";
 /// The key of the mark with the position of the first record for readers, if a whole file lies before that.
 const FIRST: &[u8] = b"replica:first";
@@ -75,14 +75,9 @@ impl Summary {
     }
 }
 
-/// What a mark [`FOLDS`] says is needed, and whether a snapshot lay beside that note.
-pub(super) fn folds_in(mark: Option<&[u8]>) -> impl Iterator<Item = (Saved, bool)> {
-    let words = mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default().split(' ');
-    words.filter_map(|word| {
-        let (name, since) = word.split_once('.').unwrap_or((word, "0"));
-        let note = Saved::needed(name, since.trim_end_matches('+').parse().ok()?);
-        Saved::is_name(name).then_some((note, since.ends_with('+')))
-    })
+/// The folds in a mark [`FOLDS`], with their notes.
+pub(super) fn folds_in(mark: Option<&[u8]>) -> impl Iterator<Item = (&str, Note)> {
+    mark.and_then(|it| str::from_utf8(it).ok()).unwrap_or_default().split(' ').filter_map(Note::in_word)
 }
 
 /// The positions in a mark [`EARLIER`].

@@ -34,6 +34,7 @@ use super::beside::Beside;
 use super::disk::{Disk, Unsound, in_memory};
 use super::founding::{Founding, Stand, Voters};
 use super::message::Message;
+use super::notes::Standings;
 use super::plane::Link;
 use super::saved::Offers;
 use super::status::Status;
@@ -103,6 +104,8 @@ pub enum Told {
     Page(Page),
     /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
     Offers(Offers),
+    /// What it knows of the notes about folds, and which ones it should take; then [`Replicated::handle_saved`]. In the place of what was told before.
+    Standings(Standings),
     /// Whether a member needs time to fetch the snapshots that this copy holds. Meanwhile none of this node's folds is to replace them.
     Lends(bool),
     /// It may have forgotten what it promised, and goes on as a new copy: without a vote until it has caught up.

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::disk::{EARLIER, FOLDS, SUMMARY, Summary, earlier_in, folds_in};
-use super::{Kept, Saved};
+use super::{Kept, Note, Saved};
 use crate::codec::Wire;
 use crate::log::{Inspector, REPLICA};
 
@@ -15,7 +15,7 @@ pub struct Missing {
     /// The positions before its oldest file of which it has not noted that it removed them. It notes that a moment afterwards: so they are
     /// also here if it was killed just then, or had no room for the note.
     pub records: Option<Range<u64>>,
-    /// The folds that it knew at its last commit, and of which it has no file; or only the note that lay beside a snapshot.
+    /// The folds that it needed at its last commit, has not forgotten since, and of which it has no [file](Saved::file).
     pub folds: Vec<String>,
 }
 
@@ -27,12 +27,15 @@ impl Missing {
         let records = first_kept(inspector).zip(oldest).map(|(first, oldest)| first..oldest);
 
         let log = inspector.reached().map(|(log, _)| log as u32);
-        let held = snapshots.iter().filter_map(|file| Saved::in_file(file));
-        let held = Vec::from_iter(held.filter(|(its, _)| Some(*its) == log).map(|(_, saved)| saved));
-        let is_lost = |(note, had_snapshot): &(Saved, bool)| {
-            held.iter().all(|it| it.name != note.name || *had_snapshot && it == note)
+        let is_in = |file: &String, name: &str, least: Note| match Note::in_file(file) {
+            Some((its, fold, note)) => {
+                Some(its) == log && fold == name && note.is_forgotten() && note > least
+            }
+            None => Saved::in_file(file).is_some_and(|(its, saved)| Some(its) == log && saved.name == name),
         };
-        let folds = folds_in(inspector.marked(FOLDS)).filter(is_lost).map(|(note, _)| note.name).collect();
+        let needed = folds_in(inspector.marked(FOLDS)).filter(|(_, note)| !note.is_forgotten());
+        let lost = needed.filter(|(name, note)| !snapshots.iter().any(|file| is_in(file, name, *note)));
+        let folds = lost.map(|(name, _)| name.into()).collect();
         Self { records: records.filter(|it| !it.is_empty()), folds }
     }
 }

@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::kept::{Place, number};
+use super::notes::{Note, Stage};
 use super::saved::{Form, MAX_FOLDS, Saved};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::exchange::BlobId;
@@ -208,18 +209,14 @@ impl Upkeep {
         match self {
             Self::Holds(room, list, open) => {
                 w.put(&[HOLDS, *room as u8, list.len() as u8])?;
-                list.iter().try_for_each(|Saved { name, through, form, since }| {
+                list.iter().try_for_each(|Saved { name, through, form, note }| {
                     w.bytes(name.as_bytes())?;
+                    w.u64(note.generation)?;
+                    w.put(&[note.stage as u8, (*form != Form::Empty).into()])?;
+                    let Form::Blob { version, id } = form else { return Ok(()) };
                     w.u64(*through)?;
-                    match form {
-                        Form::Needed => w.u8(0),
-                        Form::Blob { version, id } => {
-                            w.put(&[1, *version])?;
-                            w.put(&id.0)?;
-                            w.u64(*since)
-                        }
-                        Form::Forgotten => w.u8(2),
-                    }
+                    w.u8(*version)?;
+                    w.put(&id.0)
                 })?;
                 open.iter().try_for_each(|name| w.bytes(name.as_bytes()))
             }
@@ -248,12 +245,13 @@ impl Upkeep {
 
     /// One of each kind, with its name.
     pub(super) fn samples(run: Run) -> [(&'static str, Self); 10] {
-        let saved = |name: &str, through, form| Saved { name: name.into(), through, form, since: 0 };
-        let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
+        let noted =
+            |name, generation, stage| Saved { note: Note { generation, stage }, ..Saved::empty(name) };
+        let form = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [
-            saved("new", 0, Form::Needed),
-            saved("old", 3, Form::Forgotten),
-            Saved { since: 4, ..saved("sum", 7, blob) },
+            Saved::empty("new"),
+            noted("old", 3, Stage::Forgotten),
+            Saved { through: 7, form, ..noted("sum", 4, Stage::Ending) },
         ];
         let pulled = |answer| Self::Pulled { from: 3, answer };
         [
@@ -278,16 +276,14 @@ fn name(r: &mut Reader<'_>) -> Result<String, DecodeError> {
 }
 
 fn saved(r: &mut Reader<'_>) -> Result<Saved, DecodeError> {
-    let (name, through) = (name(r)?, number(r, "through")?);
-    let form = match r.u8("form")? {
-        0 => Form::Needed,
-        1 => Form::Blob { version: r.u8("version")?, id: BlobId(r.array("blob")?) },
-        2 => Form::Forgotten,
+    let (name, generation) = (name(r)?, number(r, "generation")?);
+    let (stage, _) = *Stage::ALL.get(usize::from(r.u8("stage")?)).ok_or(DecodeError::Invalid("stage"))?;
+    let (through, form) = match r.u8("form")? {
+        0 => (0, Form::Empty),
+        1 if stage != Stage::Forgotten => {
+            (number(r, "through")?, Form::Blob { version: r.u8("version")?, id: BlobId(r.array("blob")?) })
+        }
         _ => return Err(DecodeError::Invalid("form")),
     };
-    let since = if let Form::Blob { .. } = form { number(r, "since")? } else { 0 };
-    if since > through {
-        return Err(DecodeError::Invalid("since"));
-    }
-    Ok(Saved { name, through, form, since })
+    Ok(Saved { name, through, form, note: Note { generation, stage } })
 }

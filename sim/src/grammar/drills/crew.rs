@@ -688,6 +688,11 @@ impl Crew {
         self.compute(nodes, program)
     }
 
+    /// No member keeps records for the state any more.
+    pub fn forgets(&mut self, node: u32) -> Outcome {
+        self.does(node, "forgotten: a state is", tally::forget(self.log(node)))
+    }
+
     pub fn account(&mut self, node: u32) -> Outcome<Account> {
         let latest = self.latest(node)?;
         self.does(node, "state: it goes on", self.states[&node].account(latest))

@@ -151,9 +151,8 @@ pub(super) fn lacking(crew: &mut Crew) -> Outcome {
         })?;
         return crew.equal("lost: damage costs one change", found, ("water weed mow".into(), vec![ids[1]]));
     }
-    crew.latest(1)?;
     let log = crew.log(1);
-    crew.on(1, "error: a machine runs", async move { log.forget_fold(Models::NAME) })?;
+    crew.does(1, "forgotten: a database is", async move { log.forget_fold(Models::NAME).await })?;
     crew.trim(&VOTERS)?;
     // Then it has no records in memory.
     crew.stops(3)?;

@@ -1,10 +1,9 @@
 //! Each side of a threshold: one disk more or less than a majority, and more records at once than a message takes or a member keeps.
 
-use net_sdk::fold::Fold;
 use net_sdk::log::{Entry, Start};
 
 use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
-use super::tally::{Kind, OLD, Tally};
+use super::tally::{self, Kind, OLD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -151,7 +150,7 @@ pub(super) fn sweep(crew: &mut Crew) -> Outcome {
     for node in VOTERS.into_iter().filter(|_| appends) {
         crew.folder(node, RECORDS).worsen(usize::MAX, &DiskFault::Slow(ms(20)));
     }
-    crew.log(1).forget_fold(Tally::<OLD>::NAME);
+    let _call = crew.has_begun(1, tally::forget(crew.log(1)))?;
     if appends {
         stops_amid_sweep(crew)?;
     }

@@ -132,9 +132,7 @@ pub(super) fn late(crew: &mut Crew) -> Outcome {
     drop(channel);
     crew.world.run_for(WATCH)?;
     let log = crew.log(2);
-    crew.does(2, "latest: a member gets it", async move {
-        log.latest().await.map(|_| log.forget_events(CHANNEL))
-    })?;
+    crew.does(2, "forgotten: a name is", async move { log.forget_events(CHANNEL).await })?;
     crew.trim(&VOTERS)
 }
 

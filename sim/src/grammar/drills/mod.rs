@@ -293,10 +293,11 @@ const ALL: &[(&str, Drill)] = &[
     ("a state is opened again beside a voter that has missed its forgetting", reopened::outdated),
     ("a state is forgotten while a member fetches its snapshot", reopened::fetching),
     ("a state is dropped and forgotten while records come", reopened::dropped),
-    ("a log is closed, or a state opened, just after that was forgotten", reopened::overtaken),
+    ("a state is opened just after it was forgotten", reopened::overtaken),
     ("a founder is cut off before its tag has left", founding::only_noted),
-    ("a member that lags opens a state again that only it has forgotten", reopened::lagging),
+    ("a member is back that alone has forgotten a state, or has tried to", reopened::lagging),
     ("a name is forgotten elsewhere as a member opens it", reopened::disputed),
+    ("a member that has missed a forgetting has the last snapshot", reopened::missed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -1,12 +1,11 @@
 //! A log has lost its majority, and what is left of it is not in good order.
 
 use net_sdk::LogError;
-use net_sdk::fold::Fold;
 
 use super::crew::{
     ALL, Crew, DESK, KEEP, MINUTE, Opening, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH,
 };
-use super::tally::{APART, Kind, LENIENT, OLD, Tally};
+use super::tally::{APART, Kind, LENIENT, OLD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -101,9 +100,8 @@ pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
     crew.appends(1, Kind::Plain, 0)?;
     crew.copies(RECORDS, 1, DESK);
     let log = crew.log(1);
-    crew.does(1, "available: records are confirmed", async move {
-        log.append_all(&[""; 500])?.await.map(|_| log.forget_fold(Tally::<OLD>::NAME))
-    })?;
+    crew.does(1, "available: records are confirmed", async move { log.append_all(&[""; 500])?.await })?;
+    crew.forgets(1)?;
     crew.world.run_for(WATCH)?;
     VOTERS.into_iter().for_each(|node| crew.kills(node));
     crew.copies(RECORDS, DESK, 1);

@@ -1,20 +1,34 @@
 //! A state is forgotten, and mostly opened again. The note of either comes late, or while something else is under way.
 
-use net_sdk::fold::Fold;
+use net_sdk::fold::FoldError;
 
-use super::crew::{Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{Crew, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::events::{self, CHANNEL};
 use super::tally::{self, Kind, OLD, Tally};
 use super::verify::verify;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
+fn has_note(crew: &Crew, node: u32, stage: &str) -> bool {
+    crew.files(node, SNAPSHOTS, "").iter().any(|it| it.ends_with(stage))
+}
+
+/// Goes on to the moment at which a member has such a file.
+fn notes(crew: &mut Crew, node: u32, stage: &str) -> Outcome {
+    let end = crew.world.now() + PATIENCE;
+    while !has_note(crew, node, stage) {
+        crew.holds("forgotten: a member notes it", crew.world.now() < end)?;
+        crew.world.run_for(ms(1))?;
+    }
+    Ok(())
+}
+
 /// Member 3 hears of it, and stops. All records are still there.
 fn forget(crew: &mut Crew) -> Outcome {
     crew.rests(1)?;
-    crew.latest(1)?;
-    crew.log(1).forget_fold(Tally::<OLD>::NAME);
-    crew.shows(3, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())?;
+    crew.forgets(1)?;
+    notes(crew, 3, ".forgotten")?;
+    crew.world.run_for(WATCH / 4)?;
     crew.stops(3)
 }
 
@@ -76,8 +90,7 @@ pub(super) fn absent(crew: &mut Crew) -> Outcome {
     crew.folder(SPARE, SNAPSHOTS).resize(u64::MAX);
     let _openings = crew.begin_to_open(&[SPARE, 3], &|log| log)?;
     crew.world.run_for(4 * WATCH)?;
-    let notes =
-        [SPARE, 3].map(|node| crew.files(node, SNAPSHOTS, "").iter().any(|it| it.ends_with("forgotten")));
+    let notes = [SPARE, 3].map(|node| has_note(crew, node, ".forgotten"));
     crew.equal("covered: an old note gives way where a newer snapshot was offered", notes, [false; 2])
 }
 
@@ -118,9 +131,8 @@ pub(super) fn fetching(crew: &mut Crew) -> Outcome {
     crew.open(&[2])?;
     crew.world.run_for(WATCH)?;
     crew.folder(1, SNAPSHOTS).stall();
-    crew.latest(3)?;
-    crew.log(3).forget_fold(Tally::<OLD>::NAME);
-    crew.shows(2, "forgotten: a member hears of it while it fetches", WATCH, &|it| it.folds.is_empty())
+    crew.forgets(3)?;
+    crew.holds("forgotten: a member notes it while it fetches", has_note(crew, 2, ".forgotten"))
 }
 
 /// Again and again it is dropped and forgotten at once, while records come.
@@ -136,8 +148,8 @@ pub(super) fn dropped(crew: &mut Crew) -> Outcome {
             first.await?;
             let rest = log.append_all(&vec![Kind::Plain.record(0); round + 1])?;
             drop(state);
-            log.forget_fold(Tally::<OLD>::NAME);
-            rest.await
+            tally::forget(log).await?;
+            Ok::<_, FoldError>(rest.await?)
         })?;
         crew.world.run_for(WATCH / 4)?;
         crew.shows(2, "forgotten: it stays so", ms(0), &|it| it.folds.is_empty())?;
@@ -145,56 +157,70 @@ pub(super) fn dropped(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-/// The next call follows at once, and the disk takes its time.
+/// The next call follows at once, and the disks take their time.
 pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
-    crew.found(KEEP)?;
-    crew.compute(&[1], OLD)?;
-    crew.appends(1, Kind::Plain, 0)?;
-    crew.account(1)?;
-    crew.rests(1)?;
-    crew.world.run_for(WATCH)?;
-    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(50)));
-    let (log, closes) = (crew.log(1), crew.case([true, false]));
-    let _state = crew.does(1, "error: a state is forgotten", async move {
-        log.forget_fold(Tally::<OLD>::NAME);
-        if closes {
-            log.close().await;
-            return Ok(None);
-        }
-        log.fold::<Tally<OLD>>().await.map(Some)
-    })?;
-    if closes {
-        return crew.shows(2, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty());
+    rests(crew)?;
+    for (node, delay) in [(1, 50), (2, 300), (3, 300)] {
+        crew.folder(node, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(delay)));
     }
-    let is_new = |file: &String| file.ends_with(".needed") && !file.ends_with(".0.needed");
-    let has_noted = |node: &&u32| crew.files(**node, SNAPSHOTS, "").iter().any(is_new);
-    let count = VOTERS.iter().filter(has_noted).count();
-    crew.holds("covered: a state opens only when a majority knows of it", count >= 2)
+    let is_agreed = |crew: &Crew, stage| VOTERS.iter().filter(|it| has_note(crew, **it, stage)).count() >= 2;
+    crew.forgets(1)?;
+    crew.holds("forgotten: a majority has noted it", is_agreed(crew, ".forgotten"))?;
+    let node = crew.case([1, 2]);
+    let _state = crew.does(node, "state: it opens", tally::open(crew.log(node), OLD))?;
+    crew.holds("covered: a state opens only when a majority knows of it", is_agreed(crew, ".again"))
 }
 
-/// A member that is cut off forgets it, and brings it back. The others have a snapshot of far more records by then, and nothing else.
-pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+/// All have the same snapshot of it, and some records are gone. Nobody has it open.
+fn rests(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.compute(&[1], OLD)?;
-    crew.appends(1, Kind::Plain, 0)?;
-    crew.latest(3)?;
-    crew.world.run_for(WATCH)?;
+    crew.trim(&VOTERS)?;
+    crew.account(1)?;
     crew.rests(1)?;
-    crew.world.run_for(WATCH)?;
-    crew.cuts(3, true);
+    crew.world.run_for(WATCH)
+}
+
+/// Member 3 gives up the call, as it is cut off; or it has noted the end, and dies before anybody hears that. It is back when the others have
+/// used the state again, and have nothing but a snapshot of it.
+pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+    rests(crew)?;
+    let is_cut_first = crew.case([true, false]);
+    crew.cuts(3, is_cut_first);
+    crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(200)));
+    let call = crew.has_begun(3, tally::forget(crew.log(3)))?;
+    if !is_cut_first {
+        notes(crew, 3, ".forgotten")?;
+        crew.cuts(3, true);
+    }
+    crew.wait("forgotten: it takes a majority", 3 * WATCH, &[call])?;
+    crew.kills(3);
+    crew.folder(3, SNAPSHOTS).mend(0);
     crew.compute(&[1], OLD)?;
     crew.trim(&[1, 2])?;
     crew.rests(1)?;
     crew.removes(1, STATE, "");
-    let log = crew.log(3);
-    let opening = crew.has_begun(3, async move {
-        log.forget_fold(Tally::<OLD>::NAME);
-        tally::open(log, OLD).await
-    })?;
-    crew.world.run_for(WATCH)?;
     crew.cuts(3, false);
-    let state = crew.succeeds("state: it opens after the cut", &opening)?;
-    crew.states.insert(3, state);
+    crew.open(&[3])?;
+    crew.world.run_for(WATCH)?;
+    crew.install(&[3], OLD)?;
+    crew.agree(&[3], &[])
+}
+
+/// Member 2 is away while it is forgotten and opened again. Then the others lose all that they have of it.
+pub(super) fn missed(crew: &mut Crew) -> Outcome {
+    rests(crew)?;
+    crew.stops(2)?;
+    crew.forgets(1)?;
+    crew.compute(&[1], OLD)?;
+    for node in [1, 3] {
+        crew.stops(node)?;
+        crew.snapshots(node).iter().for_each(|file| crew.removes(node, SNAPSHOTS, file));
+    }
+    crew.removes(1, STATE, "");
+    crew.open(&VOTERS)?;
+    notes(crew, 2, ".again")?;
+    crew.install(&[3], OLD)?;
     crew.agree(&[3], &[])
 }
 
@@ -207,7 +233,8 @@ pub(super) fn disputed(crew: &mut Crew) -> Outcome {
     crew.world.run_for(3 * WATCH)?;
     crew.elects(2)?;
     crew.cuts(1, true);
-    crew.log(2).forget_events(CHANNEL);
+    let log = crew.log(2);
+    crew.does(2, "forgotten: a name is", async move { log.forget_events(CHANNEL).await })?;
     crew.shows(3, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())?;
     let opening = crew.mesh(1)?.channel(CHANNEL).on(&crew.log(1));
     let opening = crew.has_begun(1, async move { opening.open().await })?;

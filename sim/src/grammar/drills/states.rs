@@ -1,7 +1,7 @@
 //! Which records the members keep for a state, and what it has when those are gone.
 
 use net_sdk::LogError;
-use net_sdk::fold::{self, Fold, FoldError};
+use net_sdk::fold::{self, FoldError};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
@@ -44,9 +44,7 @@ pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
         let is_there = crew.place(node, &Kind::Marked.record(0)).is_some();
         crew.holds("covered: records stay for a state that nobody computes", is_there)?;
     }
-    crew.latest(1)?;
-    let log = crew.log(1);
-    crew.on(1, "error: a machine runs", async move { log.forget_fold(Tally::<OLD>::NAME) })?;
+    crew.forgets(1)?;
     crew.trim(&VOTERS)?;
     // Then it has no records in memory.
     crew.stops(3)?;
@@ -157,7 +155,9 @@ pub(super) fn late(crew: &mut Crew) -> Outcome {
     crew.keep = KEEP;
     crew.trim(&VOTERS)?;
     crew.compute(&[SPARE], OLD)?;
-    crew.log(SPARE).forget_fold(Tally::<OLD>::NAME);
+    let (node, user) = crew.case([(SPARE, None), (2, Some(crew.id(SPARE)))]);
+    let is_refused = |it: &FoldError| matches!(it, FoldError::StillOpen { member, .. } if *member == user);
+    crew.fails(node, "forgotten: an open state is not", tally::forget(crew.log(node)), is_refused)?;
     crew.world.run_for(WATCH)?;
     crew.kills(SPARE);
     crew.install(&[1], OLD)?;
@@ -172,8 +172,7 @@ pub(super) fn forgotten_unawares(crew: &mut Crew) -> Outcome {
     crew.closes(2)?;
     crew.cuts(1, true);
     crew.open(&[2])?;
-    crew.latest(2)?;
-    crew.log(2).forget_fold(Tally::<OLD>::NAME);
+    crew.forgets(2)?;
     crew.shows(3, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())?;
     crew.cuts(1, false);
     crew.world.run_for(4 * WATCH)?;

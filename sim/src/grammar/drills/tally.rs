@@ -127,6 +127,10 @@ impl<const PROGRAM: u8> State for Folded<Tally<PROGRAM>> {
     }
 }
 
+pub(super) async fn forget(log: ReplicatedLog) -> Result<(), FoldError> {
+    log.forget_fold(Tally::<OLD>::NAME).await
+}
+
 pub(super) async fn open(log: ReplicatedLog, program: u8) -> Result<Box<dyn State>, FoldError> {
     Ok(match program {
         OLD => Box::new(log.fold::<Tally<OLD>>().await?),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_channel::Sender;
 use net_proto::fold::Snapshot;
 use net_proto::log::Gone;
-use net_proto::replica::{Form, Status};
+use net_proto::replica::Status;
 use net_shell::storage::state::StateError;
 
 use super::{Keeper, News, Rescue};
@@ -92,7 +92,7 @@ impl Keeper {
     pub(super) fn make_up(&mut self) {
         let (mut before, gone) = (mem::take(&mut self.late), self.group.gone());
         for (name, (held, _)) in &self.held {
-            if held.form != Form::Forgotten && held.covers() < gone && !self.fetching.contains_key(name) {
+            if held.covers() < gone && !self.fetching.contains_key(name) {
                 let rescue =
                     before.remove(name).unwrap_or_else(|| Rescue::lasting(&self.mesh, &self.shelf, name));
                 self.late.insert(name.clone(), rescue);
@@ -132,7 +132,8 @@ impl Keeper {
         // The copy may not have heard yet what is lacking here.
         let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
         let offered = || offers.keys().filter(|saved| saved.name == name);
-        let is_used = offered().chain(self.held(name)).any(|saved| saved.form != Form::Forgotten);
+        let newest = self.group.standing(name).newest().max(self.notes.get(name).copied());
+        let is_used = newest.is_some_and(|note| !note.is_forgotten());
         // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
         // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
         let awaits_learner = || {

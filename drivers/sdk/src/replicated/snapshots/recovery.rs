@@ -1,18 +1,18 @@
 //! Snapshots that are ahead of the records of their copy, and what a recovery makes of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_channel::Sender;
 use net_proto::bus::mesh::Image;
-use net_proto::replica::{Form, Saved};
+use net_proto::replica::{Form, Note, Saved};
 use net_shell::log::LogError;
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
-use super::{AGAIN, Keeper, Store, TRIES, encode};
+use super::{AGAIN, Keeper, Listed, Store, TRIES, encode};
 use crate::{fold, rt};
 
 /// Why a copy is not recovered that has only heard of its log.
@@ -31,14 +31,13 @@ pub(crate) async fn set_aside(
     folder: PathBuf,
     log: u64,
     records: Range<u64>,
-    promised: Vec<Saved>,
+    promised: BTreeMap<String, Note>,
     is_recovery: bool,
 ) -> Result<u64, LogError> {
     let (store, gone, end) = (Store::new(runtime.clone(), &folder, log), records.start - 1, records.end - 1);
     let all = async {
-        let (files, _) = store.list().await?;
-        for Saved { name, .. } in promised.iter().filter(|it| files.iter().all(|saved| saved.name != it.name))
-        {
+        let Listed { found: files, notes, .. } = store.list(promised).await?;
+        for name in notes.keys().filter(|name| files.iter().all(|saved| saved.name != **name)) {
             fold::set_aside(&*runtime, &folder, name, log, end).await?;
         }
         let (mut folds, mut bytes) = (Vec::new(), 0);
@@ -93,7 +92,7 @@ impl Left {
                 return Ok(Some(Self { saved: saved.clone(), file: store.file(saved), is_computed }));
             }
         }
-        Ok(Some(Self { saved: newest.note(), file: store.file(newest), is_computed }))
+        Ok(Some(Self { saved: Saved::empty(&newest.name), file: store.file(newest), is_computed }))
     }
 }
 
@@ -162,11 +161,10 @@ impl Keeper {
         self.held.values().map(|(saved, _)| saved.clone()).collect()
     }
 
-    /// Whether a snapshot, or the note that a fold has none, fits the records of this copy, and what has replaced it is ahead of them.
+    /// Whether a snapshot, or the file of a fold without one, fits the records of this copy, and what has replaced it is ahead of them.
     pub(super) fn is_spare(&self, old: &Saved) -> bool {
         let (gone, end) = (self.group.gone(), self.group.end());
         end > 0
-            && old.form != Form::Forgotten
             && (gone..=end).contains(&old.covers())
             && self.held(&old.name).is_some_and(|new| new.covers() > end)
     }
@@ -185,9 +183,7 @@ impl Keeper {
 
     /// Whether the snapshot that had replaced this spare has turned out to be damaged.
     pub(super) fn is_all_that_is_left(&self, spare: &Saved) -> bool {
-        spare.covers() > 0
-            && self.held(&spare.name) == Some(&self.lost(&spare.name))
-            && spare.replaces(&self.lost(&spare.name))
+        spare.covers() > 0 && self.held(&spare.name).is_some_and(|held| held.form == Form::Empty)
     }
 
     /// Spares take the places of damaged snapshots, and those that are of no use go. `Err`: one that is needed cannot be read now.
@@ -201,7 +197,7 @@ impl Keeper {
                 Ok(Some((_, list))) => {
                     let form = Form::Blob { version: spare.rank(), id: list.id() };
                     self.hold(Saved { form, ..spare.clone() }, Some(list));
-                    self.replaced.insert(self.lost(&spare.name));
+                    self.replaced.insert(Saved::empty(&spare.name));
                 }
                 Ok(None) => _ = self.replaced.insert(spare.clone()),
                 Err(why) => {
@@ -250,7 +246,7 @@ impl Keeper {
     async fn strays(&mut self) -> Result<Vec<Saved>, String> {
         self.remove_replaced().await;
         let unlisted = |why| format!("its snapshots cannot be listed now ({why}): try again");
-        let (mut found, _) = self.store.list().await.map_err(unlisted)?;
+        let mut found = self.store.list(self.notes.clone()).await.map_err(unlisted)?.found;
         found
             .retain(|it| self.held(&it.name).is_none_or(|held| self.store.file(held) != self.store.file(it)));
         Ok(found)
@@ -294,16 +290,6 @@ impl Keeper {
                 let Err(why) = self.extend(saved, base).await else { break };
                 tracing::warn!(%fold, %why, "its snapshot cannot be written anew, and it does not open without that");
                 rt::sleep(AGAIN).await;
-            }
-        }
-        // No snapshot could take the place of such a note, and so nothing be trimmed, before the log has come so far again.
-        let last = base.max(end);
-        for note in all.into_iter().filter(|it| it.covers() == 0 && it.through > last) {
-            let note = Saved { through: last, ..note };
-            if self.group.until(|status| status.is_current).await.is_ok()
-                && self.store.write(&note, Vec::new()).await.is_ok()
-            {
-                self.replace(note, None).await;
             }
         }
     }

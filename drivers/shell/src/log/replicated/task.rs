@@ -386,6 +386,7 @@ impl Task {
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
                 Told::Offers(offers) => desk.offers = offers,
+                Told::Standings(standings) => desk.standings = standings,
                 Told::Lends(lends) => desk.lends = lends,
                 Told::Send { .. } | Told::Renewed => {}
             }

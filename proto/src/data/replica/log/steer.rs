@@ -672,13 +672,8 @@ mod tests {
     const FULL: EntityId = EntityId([3; 32]);
 
     fn snapshot(through: u64) -> Vec<Saved> {
-        [Saved {
-            name: "sum".into(),
-            since: 0,
-            through,
-            form: Form::Blob { version: 1, id: BlobId([7; 32]) },
-        }]
-        .into()
+        [Saved { through, form: Form::Blob { version: 1, id: BlobId([7; 32]) }, ..Saved::empty("sum") }]
+            .into()
     }
 
     fn hello(copy: &mut Replicated, log: u64) {

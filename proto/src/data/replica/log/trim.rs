@@ -1,7 +1,6 @@
 //! How much a copy keeps: it trims below snapshots, holds on to those that others fetch, and makes room on a full disk.
 
-use alloc::collections::BTreeSet;
-use alloc::format;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,9 +8,9 @@ use super::{Base, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::replica::disk::{FOLDS, folds_in};
 use crate::replica::message::Message;
-use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over, put_last};
+use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over, put_last};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
-use crate::replica::{In, Members, Place, Replica};
+use crate::replica::{In, Members, Note, Place, Replica};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
@@ -63,7 +62,7 @@ impl Trimming {
 
     /// Whether the log has a fold, and this copy would pass on snapshots of it.
     pub fn may_offer(&self) -> bool {
-        self.trims() && self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
+        self.trims() && self.snapshots.own().into_iter().flatten().any(|saved| !saved.note.is_forgotten())
     }
 
     /// Most bytes of records that it has to keep for a member that takes them twice as fast as they are appended.
@@ -146,15 +145,11 @@ impl Replicated {
         self.settle(now);
     }
 
-    /// Notes in a mark which folds are needed. Their files say the same, so nothing waits for it.
+    /// Has a mark say which folds there are, those that are needed first. Their files say the same, so nothing waits for it.
     fn promise(&mut self, saved: &[Saved]) {
+        let (forgotten, needed): (Vec<_>, Vec<_>) = saved.iter().partition(|it| it.note.is_forgotten());
         let mut names = String::new();
-        for saved in saved.iter().filter(|it| it.form != Form::Forgotten) {
-            let word = match (saved.note(), saved.covers()) {
-                (Saved { name, through: 0, .. }, _) => name,
-                (Saved { name, through, .. }, 0) => format!("{name}.{through}"),
-                (Saved { name, through, .. }, _) => format!("{name}.{through}+"),
-            };
+        for word in needed.into_iter().chain(forgotten).map(|it| it.note.word(&it.name)) {
             if names.len() + word.len() < MAX_PROMISED {
                 names.extend([&word, " "]);
             }
@@ -162,9 +157,9 @@ impl Replicated {
         self.disk.folds = Some(names.trim_end().into());
     }
 
-    /// The folds for which this copy has promised to keep records, as its marks have them: the files that say so may be lost.
-    pub fn promised(&self) -> Vec<Saved> {
-        folds_in(self.disk.files.marked(FOLDS)).map(|(note, _)| note).collect()
+    /// The notes of this copy by the names of their folds, as its marks have them: their files may be lost.
+    pub fn promised(&self) -> BTreeMap<String, Note> {
+        folds_in(self.disk.files.marked(FOLDS)).map(|(name, note)| (name.into(), note)).collect()
     }
 
     /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.
@@ -182,6 +177,7 @@ impl Replicated {
     /// These folds are open on this node, in the place of those before. The others are told.
     pub fn handle_open(&mut self, now: Instant, folds: Vec<String>) {
         self.trimming.open = folds.into_iter().filter(|name| Saved::is_name(name)).take(MAX_FOLDS).collect();
+        self.trimming.snapshots.count_anew();
         self.trimming.said += 1;
         self.settle(now);
     }
@@ -211,7 +207,7 @@ impl Replicated {
         let (files, most) = (&self.disk.files, self.trimming.most());
         let own =
             self.trimming.snapshots.own().filter(|_| self.trimming.keep.is_some() && files.size() > most)?;
-        let oldest = own.iter().filter(|it| it.form != Form::Forgotten).min_by_key(|it| it.covers())?;
+        let oldest = own.iter().filter(|it| !it.note.is_forgotten()).min_by_key(|it| it.covers())?;
         Some((oldest.name.as_str(), files.bytes_behind(oldest.covers()))).filter(|(_, bytes)| *bytes > most)
     }
 
@@ -284,7 +280,14 @@ impl Replicated {
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
         self.trimming.snapshots.has_records(self.last_missed(), self.disk.summary.applied);
-        self.trimming.snapshots.count(self.me, &voters, &witnesses);
+        let Trimming { snapshots, open, .. } = &mut self.trimming;
+        let open = |node: &EntityId| match self.others.get(node) {
+            _ if *node == self.me => &open[..],
+            other => other.map_or(&[][..], |other| &other.open),
+        };
+        if snapshots.count(self.me, &voters, &witnesses, open) {
+            self.told.push_back(Told::Standings(snapshots.standings().clone()));
+        }
         self.measure_extent();
         self.say_what_it_holds();
         let gone = self.gone();
@@ -457,8 +460,7 @@ impl Replicated {
         let lacks = self.lacks_snapshot();
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
             // Who has not said what it holds may have the snapshot, or have trimmed beyond the records here.
-            let lacks =
-                lacks || !snapshots.has_heard(node) && own.iter().any(|it| it.form != Form::Forgotten);
+            let lacks = lacks || !snapshots.has_heard(node) && own.iter().any(|it| !it.note.is_forgotten());
             let gap = snapshots.gap();
             if core::mem::replace(&mut other.told_lacks, (lacks, gap)) != (lacks, gap) {
                 let message = Message::Lacks(lacks, gap).bytes().into();

@@ -1,6 +1,6 @@
 //! A log whose state and channel are [forgotten and refused](super::super::annex).
 
-use net_sdk::fold::{Fold, Folded};
+use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::log::{LogError, Refused, Status};
 use net_sdk::{Channel, ChannelError, Guard, Mesh, ReplicatedLog, Right, rt};
 
@@ -51,9 +51,11 @@ impl User {
                 other => return Err(format!("a condition that cannot hold ends with {other:?}").into()),
             },
             Chore::Forget => {
-                log.latest().await?;
-                log.forget_fold(Sum::NAME);
-                log.forget_events(NOTICES);
+                for outcome in [log.forget_fold(Sum::NAME).await, log.forget_events(NOTICES).await] {
+                    if !matches!(outcome, Err(FoldError::StillOpen { .. })) {
+                        outcome?;
+                    }
+                }
             }
             Chore::Guard => mesh.guard(NOTICES, Guard::new([Right::Write]).by(mesh.id())).await?,
             Chore::Publish => {
