@@ -171,8 +171,9 @@ impl Shift<'_> {
             2 => log.voters([one, other]),
             _ => log.replicas(self.any(&[2, 3, 7])),
         };
-        // An archive without a vote waits a minute for a voter that may have what the leader has trimmed, also if its disk hangs.
-        let waits = self.crew.keep == ALL && self.has_trimmed && !self.with(Trouble::Hanging).is_empty();
+        // An archive without a vote waits a minute for a voter that may have what the leader has trimmed, also if its disk hangs or is full.
+        let is_stuck = [Trouble::Hanging, Trouble::Full].into_iter().any(|it| !self.with(it).is_empty());
+        let waits = self.crew.keep == ALL && self.has_trimmed && is_stuck;
         self.crew.patience = if waits { MINUTE + PATIENCE } else { PATIENCE };
         let log = if is_backup {
             self.crew.does(node, "renewed: a backup is restored", log.restore())
