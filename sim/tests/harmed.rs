@@ -12,7 +12,7 @@ use net_proto::identity::EntityId;
 use net_proto::log::{Cursor, Gone, Part, Run, RunBuilder, Sizes};
 use net_proto::replica::plane::Link;
 use net_proto::replica::{
-    Answer, Frame, Member, Members, Message, Opening, Place, Policy, Replicated, Room, Say, Stand, Told,
+    Answer, Frame, Holds, Member, Members, Message, Opening, Place, Policy, Replicated, Say, Stand, Told,
     Upkeep, Voters,
 };
 use net_proto::storage::{StoreError, StoreOp, StoreResult, Stored};
@@ -138,7 +138,7 @@ impl Node {
         for (link, node) in [(1, LEADER), (2, RIVAL)] {
             self.copy.handle_link(self.now, node, Link::Up(link));
             self.hear(node, &Message::Hello(Stand::Keeps(LOG)));
-            self.hear(node, &Message::Upkeep(Upkeep::Holds(Room::Enough, Vec::new(), Vec::new())));
+            self.hear(node, &Message::Upkeep(Upkeep::Holds(Holds::default())));
             self.hear(node, &Message::Noted(true));
         }
         self.copy.handle_saved(self.now, Vec::new(), 0);

@@ -472,8 +472,8 @@ impl Log {
     ///
     /// On a replicated log `Ok` says that a majority of the voters has forgotten it, and has dropped its snapshots; the other members follow.
     /// It waits for such a majority without a limit, but needs no leader and no room for a record. It fails with [`FoldError::StillOpen`], and
-    /// all keep what they have, if a member that this one hears has the fold open for another 5 s. One that is away, or does not answer within
-    /// 5 s, is not asked: if it has the fold open, that comes back, or ends with a gap. If it comes back before the call is over, that fails with
+    /// all keep what they have, if a member that this one hears has the fold open for another 10 s. One that does not answer within
+    /// 10 s is passed over: if it has the fold open, that comes back, or ends with a gap. If it comes back before the call is over, that fails with
     /// `StillOpen` or [`FoldError::Reopened`], and some members may have dropped their snapshots.
     ///
     /// After another error, or if the future is dropped, the fold may be forgotten or not; but no opening that begins later is undone by that.

@@ -23,8 +23,9 @@ use crate::rt;
 
 /// After so long an opening tries again what the disk has refused.
 const AGAIN: Duration = Duration::from_millis(500);
-/// So long a fold that is to be forgotten may take to close on a member, and a member that is heard to say that it has not opened it.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// So long a fold that is to be forgotten may take to close on a member, and a member to say that it has not opened it. This copy may
+/// have just been opened, and lanes are tried at least every 6.4 s.
+const PATIENCE: Duration = Duration::from_secs(10);
 /// So long an opening waits for a snapshot that it needs.
 const FIRST_SNAPSHOT: Duration = Duration::from_secs(30);
 /// Between the snapshots for a member that stays full: at first, and at most.
@@ -390,6 +391,7 @@ impl Shelf {
     pub async fn forget(&self, name: &str) -> Result<(), Unforgotten> {
         // An opening that was given up may have asked for a note, or offered a snapshot.
         self.affirms(Ask::Flush).await;
+        self.group.call_roll().await.map_err(Unforgotten::Log)?;
         let (mut before, mut until, mut written) = (Standing::default(), rt::now() + PATIENCE, None);
         loop {
             let standing = self.standing(name).await.map_err(Unforgotten::Log)?;

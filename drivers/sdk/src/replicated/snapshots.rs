@@ -198,7 +198,7 @@ struct Keeper {
     parts: BTreeMap<String, Saved>,
     /// Damaged snapshots that are still told of, until this time at most. Who heard that there is none would go on without their records.
     remaking: BTreeMap<String, (Saved, rt::Instant)>,
-    /// What the disk would not remove, or could not yet do without. That is tried again with each snapshot.
+    /// What the disk would not remove, or could not yet do without. That is tried again.
     replaced: BTreeSet<Saved>,
     /// See [`Self::give_up_spares`].
     spares: BTreeSet<Saved>,
@@ -231,7 +231,7 @@ impl Keeper {
             let is_settled = is_settled && self.loads.is_empty() && self.remaking.is_empty() && are_noted;
             // Nor when a fold is closed of which a snapshot is wished.
             let is_settled = is_settled && self.shelf.wishes().is_empty();
-            let is_settled = is_settled && self.spares.is_empty();
+            let is_settled = is_settled && self.spares.is_empty() && self.replaced.is_empty();
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             // Offers go before the folds of this node, which may always have another snapshot.
@@ -756,6 +756,7 @@ impl Keeper {
                 (None, Form::Empty) => {}
             }
         }
+        self.remove_replaced().await;
         self.remove_parts().await;
         let answered = self.answer().await;
         self.take_due_notes().await?;

@@ -96,6 +96,8 @@ pub(super) struct Desk {
     saved: Option<(Vec<Saved>, u64, Option<u64>)>,
     lends: bool,
     standings: Standings,
+    /// See [`Group::call_roll`].
+    roll_calls: u64,
     /// Whether the disk refuses snapshots, if that is news.
     refused: Option<bool>,
     /// Snapshots that did not come.
@@ -474,6 +476,17 @@ impl Group {
         self.when(move |_, desk| is(desk).then(|| (desk.offers.clone(), desk.voters_heard))).await
     }
 
+    /// Waits until a majority of the voters has said which notes they hold, after this call began. Fails when the log has ended. Dropping the
+    /// future has no effect.
+    pub async fn call_roll(&self) -> Result<(), LogError> {
+        let mut question = 0;
+        self.tell(|desk| {
+            desk.roll_calls += 1;
+            question = desk.roll_calls;
+        });
+        self.when(move |_, desk| (desk.standings.answered >= question).then_some(())).await
+    }
+
     /// What this copy knows of the notes about a fold. It may not have [dealt with](Self::offers_now) all that it was told.
     pub fn standing(&self, fold: &str) -> Standing {
         lock(&self.0.state).desk.as_ref().map(|desk| desk.standings.of(fold)).unwrap_or_default()
@@ -570,6 +583,7 @@ impl Log {
             saved: None,
             lends: false,
             standings: Standings::default(),
+            roll_calls: 0,
             refused: None,
             stalled: Vec::new(),
             open: None,

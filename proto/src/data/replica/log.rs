@@ -148,8 +148,11 @@ struct Other {
     told_noted: bool,
     /// The positions of its records, if it keeps everything.
     extent: Extent,
-    /// The folds that it has open.
+    /// See [`Holds`](super::Holds).
     open: Vec<String>,
+    voters: u64,
+    question: u64,
+    answer: u64,
     /// The last answer to its records was an ACK.
     fits: bool,
     /// The term in which this copy has dropped records from it, and not asked for them again.

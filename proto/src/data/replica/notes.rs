@@ -101,6 +101,8 @@ impl Note {
 pub(super) struct Word {
     pub node: EntityId,
     pub votes: bool,
+    /// See [`Roll::alike`](super::saved::Roll::alike).
+    pub is_alike: bool,
     pub note: Option<Note>,
     /// It has none, and no place for one more fold.
     pub is_full: bool,
@@ -114,13 +116,15 @@ pub struct Standing {
     /// The newest one that it has heard of, and the newest one which a majority of the voters was seen to have reached.
     newest: Option<Note>,
     agreed: Option<Note>,
-    /// Each member that it hears holds the newest one.
+    /// A majority of the voters holds the newest one now, and has no other voters than this copy; and so does each member that it hears.
+    is_promised: bool,
     is_unanimous: bool,
     /// A member that has the fold open; this one, if it does.
     user: Option<EntityId>,
     is_open: bool,
-    /// A majority of the voters is heard.
+    /// A majority of the voters is heard, and all members are.
     has_word: bool,
+    hears_all: bool,
 }
 
 /// What a call that forgets a fold does next.
@@ -147,6 +151,7 @@ impl Standing {
         let mut held = Vec::from_iter(all().filter(|it| it.votes).map(note));
         held.sort_unstable_by(|a, b| b.cmp(a));
         self.agreed = self.agreed.max(held.get(voters / 2).copied().flatten());
+        self.is_promised = 2 * all().filter(|it| it.is_alike && note(it) == newest).count() > voters;
         self.is_unanimous = all().all(|it| note(it) == newest);
         self.user = all().find(|it| it.is_open && !planted!(ForgottenInUse)).map(|it| it.node);
         (self.own, self.newest, self.is_open) = (own.note, newest, self.user == Some(own.node));
@@ -186,12 +191,11 @@ impl Standing {
         let Some(newest) = self.newest.filter(|_| self.has_word) else {
             return if self.has_word { Step::Done } else { Step::Wait };
         };
-        let is_agreed = self.agreed == self.newest;
         match (newest.stage, self.user) {
             (Stage::Forgotten, _) if self.own.is_some_and(|own| own < newest) && !self.is_open => {
                 Step::Write(newest)
             }
-            (Stage::Forgotten, _) if is_agreed || planted!(ForgottenAlone) => Step::Done,
+            (Stage::Forgotten, _) if self.agreed == self.newest || planted!(ForgottenAlone) => Step::Done,
             (Stage::Forgotten, _) => Step::Wait,
             (_, user) if written.is_some_and(|it| it.generation < newest.generation) => Step::Refuse(user),
             (_, Some(_)) if is_patient => Step::Wait,
@@ -199,7 +203,7 @@ impl Standing {
             (Stage::Needed, None) if !planted!(EndingSkipped) => {
                 Step::Write(Note { stage: Stage::Ending, ..newest })
             }
-            (_, None) if is_agreed && (self.is_unanimous || !is_patient) => {
+            (_, None) if self.is_promised && (self.is_unanimous && self.hears_all || !is_patient) => {
                 Step::Write(Note { stage: Stage::Forgotten, ..newest })
             }
             (_, None) => Step::Wait,
@@ -217,13 +221,17 @@ impl Standing {
 pub struct Standings {
     pub(super) folds: BTreeMap<String, Standing>,
     pub(super) has_word: bool,
+    pub(super) hears_all: bool,
     /// The notes that it should take.
     pub due: BTreeMap<String, Note>,
+    /// A majority of the voters has said what they hold since this [question](super::Replicated::call_roll).
+    pub answered: u64,
 }
 
 impl Standings {
     /// Of the fold with this name.
     pub fn of(&self, name: &str) -> Standing {
-        Standing { has_word: self.has_word, ..self.folds.get(name).copied().unwrap_or_default() }
+        let Self { has_word, hears_all, .. } = *self;
+        Standing { has_word, hears_all, ..self.folds.get(name).copied().unwrap_or_default() }
     }
 }

@@ -152,6 +152,24 @@ pub(super) fn pass_over(offers: &mut Offers, stalled: &mut BTreeSet<Saved>, posi
     offers.retain(|saved, _| !stalled.contains(saved));
 }
 
+/// Whom a copy hears, for what it [counts](Snapshots::count).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Roll {
+    pub voters: Vec<EntityId>,
+    /// Those of them of which it is sure that they lack what they have not named,
+    pub witnesses: Vec<EntityId>,
+    /// and those of these that have the same voters. While they are a majority, each majority in use has one of them.
+    pub alike: Vec<EntityId>,
+    /// The nodes that have a link and do not answer.
+    pub silent: Vec<EntityId>,
+    /// Each member answers, and has said what it holds.
+    pub hears_all: bool,
+    /// So has its leader, whose gap decides whether this copy goes on without records; or it cannot wait for that.
+    pub knows_gap: bool,
+    /// See [`Standings::answered`].
+    pub answered: u64,
+}
+
 /// What this copy and those that it can talk to hold.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
@@ -191,8 +209,8 @@ struct Compared {
     /// Whether this copy [has not noted](is_unnoted) a fold that a connected one has, and the others of which that is so.
     is_blank: bool,
     blank: Vec<EntityId>,
-    /// The voters and witnesses for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
-    counted: Option<[Vec<EntityId>; 2]>,
+    /// The roll for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
+    counted: Option<Roll>,
     /// The copies, also this one, that lack an entry which half of those voters may hold.
     behind: Vec<EntityId>,
     bound: Option<(Vec<EntityId>, u64)>,
@@ -463,22 +481,15 @@ impl Snapshots {
     }
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
-    /// And those that a majority has. The `witnesses` are the voters of which it is sure that they lack what they have not named, and
-    /// `open` has the folds that are open on a node. Whether the [standings](Self::standings) have changed.
-    pub fn count<'a>(
-        &mut self,
-        me: EntityId,
-        voters: &[EntityId],
-        witnesses: &[EntityId],
-        open: impl Fn(&EntityId) -> &'a [String],
-    ) -> bool {
-        if self.compared.counted.as_ref().is_some_and(|counted| *counted == [voters, witnesses]) {
+    /// And those that a majority has. `open` has the folds that are open on a node. Whether the [standings](Self::standings) have changed.
+    pub fn count<'a>(&mut self, me: EntityId, roll: Roll, open: impl Fn(&EntityId) -> &'a [String]) -> bool {
+        if self.compared.counted.as_ref() == Some(&roll) {
             return false;
         }
-        self.compared.counted = Some([voters.into(), witnesses.into()]);
+        self.compared.counted = Some(roll.clone());
+        let Roll { voters, witnesses, .. } = &roll;
         self.compared.behind = self.behind(me, voters, witnesses);
-        let has_word = self.own.is_some() && 2 * witnesses.len() > voters.len();
-        let standings = Standings { has_word, ..self.stand(me, voters, open) };
+        let standings = self.stand(me, &roll, open);
         let before = core::mem::replace(&mut self.standings, standings);
         let Self { own, heard, standings, known, fragile, gap, gaps, .. } = self;
         for (name, standing) in &standings.folds {
@@ -510,38 +521,33 @@ impl Snapshots {
     }
 
     /// What comes of the standings by the notes in the lists.
-    fn stand<'a>(
-        &self,
-        me: EntityId,
-        voters: &[EntityId],
-        open: impl Fn(&EntityId) -> &'a [String],
-    ) -> Standings {
+    fn stand<'a>(&self, me: EntityId, roll: &Roll, open: impl Fn(&EntityId) -> &'a [String]) -> Standings {
+        let open = |node| BTreeSet::from_iter(if roll.silent.contains(node) { &[] } else { open(node) });
         let all = [(&me, self.own.as_deref().unwrap_or_default())].into_iter();
         let all = all.chain(self.heard.iter().map(|(node, list)| (node, &list[..])));
-        let all =
-            Vec::from_iter(all.map(|(node, list)| (*node, by_name(list), BTreeSet::from_iter(open(node)))));
-        let mut standings = Standings::default();
+        let all = Vec::from_iter(all.map(|(node, list)| (node, by_name(list), open(node))));
+        let has_word = self.own.is_some() && 2 * roll.witnesses.len() > roll.voters.len();
+        let Roll { hears_all, answered, .. } = *roll;
+        let mut standings = Standings { has_word, hears_all, answered, ..Standings::default() };
         for name in BTreeSet::from_iter(all.iter().flat_map(|(_, list, _)| list.keys().copied())) {
-            let words = Vec::from_iter(all.iter().map(|(node, list, open)| {
-                let note = list.get(name).map(|it| it.note);
-                let is_full = note.is_none() && list.len() >= MAX_FOLDS;
-                Word {
-                    node: *node,
-                    votes: voters.contains(node),
-                    note,
-                    is_full,
-                    is_open: open.contains(name),
-                }
+            let words = Vec::from_iter(all.iter().map(|(node, list, open)| Word {
+                node: **node,
+                votes: roll.voters.contains(node),
+                is_alike: roll.alike.contains(node),
+                note: list.get(name).map(|it| it.note),
+                is_full: !list.contains_key(name) && list.len() >= MAX_FOLDS,
+                is_open: open.contains(name),
             }));
             let mut standing = self.standings.folds.get(name).copied().unwrap_or_default();
-            standing.hear(words[0], &words[1..], voters.len());
-            let mut entries = all.iter().filter_map(|(_, list, _)| list.get(name));
+            standing.hear(words[0], &words[1..], roll.voters.len());
+            // Once it is forgotten, the leader may have removed what the state needs next.
+            let is_sure = roll.knows_gap || !standing.newest().is_some_and(Note::is_forgotten);
+            let has_it = is_sure && all[0].1.get(name).is_some_and(|own| has(own, Some(&self.gap)));
             // A new fold may begin behind records that are gone, and only its snapshot says so: notes must not make its majority.
+            let mut entries = all.iter().filter_map(|(_, list, _)| list.get(name));
             let is_due = |due: &Note| *due != Note::default() || entries.any(|it| it.form == Form::Empty);
-            let due = standing.due(all[0].1.get(name).is_some_and(|own| has(own, Some(&self.gap))));
-            standings
-                .due
-                .extend(due.filter(is_due).filter(|_| !words[0].is_full).map(|it| (name.clone(), it)));
+            let due = standing.due(has_it).filter(is_due).filter(|_| !words[0].is_full);
+            standings.due.extend(due.map(|it| (name.clone(), it)));
             standings.folds.insert(name.clone(), standing);
         }
         standings

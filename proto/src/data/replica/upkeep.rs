@@ -150,11 +150,28 @@ impl Answer {
     }
 }
 
+/// What a copy says of its disk and its folds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holds {
+    /// Whether its disk is full.
+    pub room: Room,
+    /// A hash of its voters, with their copies.
+    pub voters: u64,
+    /// Counts how often it has asked all to say this anew,
+    pub question: u64,
+    /// and the last such number that it has heard from the receiver.
+    pub answer: u64,
+    /// What it has durable of each fold,
+    pub list: Vec<Saved>,
+    /// and the names of those that it has open.
+    pub open: Vec<String>,
+}
+
 /// A message about the disk of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upkeep {
-    /// What the sender has durable of each fold, and the names of the folds that it has open. Said first, and again whenever it changes.
-    Holds(Room, Vec<Saved>, Vec<String>),
+    /// Said first, and again whenever it changes.
+    Holds(Holds),
     /// Send me committed records. The next one follows only after the answer.
     Pull {
         /// Position of the first.
@@ -185,12 +202,13 @@ impl Upkeep {
             HOLDS => {
                 let rooms = [Room::Enough, Room::Full, Room::StepsAside, Room::OnlyRecords];
                 let room = *rooms.get(usize::from(r.u8("room")?)).ok_or(DecodeError::Invalid("room"))?;
+                let (voters, question, answer) = (r.u64("voters")?, r.u64("question")?, r.u64("answer")?);
                 let list = (0..r.u8("folds")?).map(|_| saved(r)).collect::<Result<_, _>>()?;
                 let mut open = Vec::new();
                 while !r.is_empty() && open.len() < MAX_FOLDS {
                     open.push(name(r)?);
                 }
-                Self::Holds(room, list, open)
+                Self::Holds(Holds { room, voters, question, answer, list, open })
             }
             PULL => Self::Pull { from: number(r, "from")?, through: number(r, "through")? },
             PULLED => match (number(r, "from")?, Answer::decode(r)?) {
@@ -207,8 +225,10 @@ impl Upkeep {
 
     pub(super) fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         match self {
-            Self::Holds(room, list, open) => {
-                w.put(&[HOLDS, *room as u8, list.len() as u8])?;
+            Self::Holds(Holds { room, voters, question, answer, list, open }) => {
+                w.put(&[HOLDS, *room as u8])?;
+                [voters, question, answer].into_iter().try_for_each(|it| w.u64(*it))?;
+                w.u8(list.len() as u8)?;
                 list.iter().try_for_each(|Saved { name, through, form, note }| {
                     w.bytes(name.as_bytes())?;
                     w.u64(note.generation)?;
@@ -253,9 +273,17 @@ impl Upkeep {
             noted("old", 3, Stage::Forgotten),
             Saved { through: 7, form, ..noted("sum", 4, Stage::Ending) },
         ];
+        let holds = Holds {
+            room: Room::Full,
+            voters: 0x55,
+            question: 2,
+            answer: 3,
+            list: list.into(),
+            open: Vec::new(),
+        };
         let pulled = |answer| Self::Pulled { from: 3, answer };
         [
-            ("HOLDS", Self::Holds(Room::Full, list.into(), Vec::new())),
+            ("HOLDS", Self::Holds(holds)),
             ("PULL", Self::Pull { from: 3, through: 7 }),
             ("PULLED", pulled(Answer::Records { term: 3, runs: [run].into() })),
             ("PULLED, wait", pulled(Answer::NotNow)),

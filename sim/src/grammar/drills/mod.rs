@@ -298,6 +298,10 @@ const ALL: &[(&str, Drill)] = &[
     ("a member is back that alone has forgotten a state, or has tried to", reopened::lagging),
     ("a name is forgotten elsewhere as a member opens it", reopened::disputed),
     ("a member that has missed a forgetting has the last snapshot", reopened::missed),
+    ("a state is to be forgotten while its member does not answer", reopened::unasked),
+    ("a member that does not know its voters is to forget a state", reopened::outvoted),
+    ("a member is back with a state that is forgotten, and cannot go on", reopened::doomed),
+    ("a member is to forget a state of which it has not heard yet", reopened::unheard),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

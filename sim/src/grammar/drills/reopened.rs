@@ -2,7 +2,9 @@
 
 use net_sdk::fold::FoldError;
 
-use super::crew::{Crew, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{
+    Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
 use super::events::{self, CHANNEL};
 use super::tally::{self, Kind, OLD, Tally};
 use super::verify::verify;
@@ -106,7 +108,7 @@ pub(super) fn outdated(crew: &mut Crew) -> Outcome {
     crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Full);
     forget(crew)?;
     let calls = [crew.begins(1, tally::open(crew.log(1), OLD))];
-    crew.world.run_for(WATCH)?;
+    crew.wait("covered: a state opens only when a majority knows of it", WATCH, &calls)?;
     crew.shows(1, "covered: a state is known only to a majority that has noted it", WATCH, &|it| {
         it.folds.is_empty()
     })?;
@@ -242,4 +244,78 @@ pub(super) fn disputed(crew: &mut Crew) -> Outcome {
     crew.cuts(1, false);
     let _channel = crew.succeeds("events: a name opens", &opening)?;
     crew.shows(3, "events: the name is back", 4 * WATCH, &|it| !it.folds.is_empty())
+}
+
+/// It is open on a member that is slow to answer one which has just started; or on one that has just died.
+pub(super) fn unasked(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[3], OLD)?;
+    crew.trim(&VOTERS)?;
+    if crew.case([true, false]) {
+        crew.kills(3);
+        return crew.forgets(1);
+    }
+    crew.stops(1)?;
+    crew.cuts(3, true);
+    crew.open(&[1])?;
+    let call = crew.has_begun(1, tally::forget(crew.log(1)))?;
+    crew.wait("forgotten: a member has its time to object", WATCH / 2, std::slice::from_ref(&call))?;
+    crew.cuts(3, false);
+    let said = crew.ends("forgotten: the call ends", &call)?;
+    let is_refused = matches!(said, Err(FoldError::StillOpen { .. } | FoldError::Reopened { .. }));
+    crew.holds("forgotten: an open state is not", is_refused && !crew.snapshots(2).is_empty())
+}
+
+/// Member 1 takes no records, and so does not know that it has lost its vote. It is cut off with member 2, and the others use the state.
+pub(super) fn outvoted(crew: &mut Crew) -> Outcome {
+    rests(crew)?;
+    crew.open(&[SPARE])?;
+    crew.elects(3)?;
+    crew.folder(1, RECORDS).worsen(0, &DiskFault::Full);
+    crew.floods(3)?;
+    let (log, voters) = (crew.log(3), [2, 3, SPARE].map(|node| crew.id(node)));
+    crew.does(3, "members: they change", async move { log.members(voters).await })?;
+    crew.world.run_for(WATCH)?;
+    crew.world.partition(&[1, 2], &[DESK, 3, SPARE], true);
+    let call = crew.has_begun(1, tally::forget(crew.log(1)))?;
+    crew.wait("forgotten: it takes a majority of those who vote now", PATIENCE, &[call])?;
+    crew.holds("forgotten: a call that waits removes nothing", !crew.snapshots(2).is_empty())
+}
+
+/// Member 3 has it open, and is cut off while it is forgotten and the leader trims. It first hears member 2, which has removed nothing.
+pub(super) fn doomed(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.closes(2)?;
+    crew.open_as(&[2], &|log| log.keep(1 << 30))?;
+    crew.elects(1)?;
+    crew.compute(&[3], OLD)?;
+    crew.account(3)?;
+    crew.cuts(3, true);
+    crew.forgets(1)?;
+    crew.trim(&[1])?;
+    crew.world.run_for(MINUTE)?;
+    crew.cuts(3, false);
+    crew.latest(3)?;
+    crew.world.run_for(WATCH)?;
+    crew.shows(1, "forgotten: a state that cannot go on does not come back", ms(0), &|it| it.folds.is_empty())
+}
+
+/// Member 3 has heard nothing for a moment, in which the state was opened and closed: for the first time, or again.
+pub(super) fn unheard(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    if crew.case([true, false]) {
+        crew.compute(&[1], OLD)?;
+        crew.rests(1)?;
+        crew.forgets(1)?;
+    }
+    crew.world.run_for(WATCH)?;
+    crew.cuts(3, true);
+    crew.compute(&[1], OLD)?;
+    crew.rests(1)?;
+    let call = crew.has_begun(3, tally::forget(crew.log(3)))?;
+    crew.world.run_for(ms(100))?;
+    crew.cuts(3, false);
+    crew.succeeds("forgotten: a state is", &call)?;
+    crew.shows(1, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())
 }

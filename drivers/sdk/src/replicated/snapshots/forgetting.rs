@@ -47,6 +47,8 @@ impl Keeper {
         self.origins.remove(name);
         self.remaking.remove(name);
         self.fetching.remove(name);
+        // A part may be from before the copy was opened.
+        self.parts.insert(name.into(), Saved::empty(name));
         self.refused(false);
         self.give_up_spares();
     }

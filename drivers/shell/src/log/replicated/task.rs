@@ -276,6 +276,7 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
+        let roll_calls = desk.roll_calls;
         let (stays, is_settled) = (mem::take(&mut desk.stays), desk.unsettled() == 0);
         let has_room = desk.ready.is_empty() && self.copy.has_room();
         // A log that closes would end without the batch, and nobody adds to that any more.
@@ -310,6 +311,7 @@ impl Task {
         refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
         stalled.into_iter().for_each(|saved| self.copy.handle_stalled(now, saved));
         open.into_iter().for_each(|folds| self.copy.handle_open(now, folds));
+        self.copy.call_roll(now, roll_calls);
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
         if stays {
             self.copy.end_trial(now);

@@ -14,7 +14,7 @@ use crate::replica::disk::{Runs, Unsound};
 use crate::replica::founding::Founding;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
-use crate::replica::upkeep::{Answer, Upkeep};
+use crate::replica::upkeep::{Answer, Holds, Upkeep};
 use crate::replica::{Frame, In, Kept, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
 use crate::time::Instant;
@@ -110,9 +110,12 @@ impl Replicated {
     pub(super) fn upkeep(&mut self, now: Instant, node: EntityId, message: Upkeep) {
         let Some(other) = self.others.get_mut(&node) else { return };
         match message {
-            Upkeep::Holds(room, saved, open) => {
-                (other.room, other.open) = (room, open);
-                self.trimming.snapshots.hear(node, saved, other.lacks.1);
+            Upkeep::Holds(Holds { room, voters, question, answer, list, open }) => {
+                (other.room, other.voters, other.answer, other.open) = (room, voters, answer, open);
+                if core::mem::replace(&mut other.question, question) != question {
+                    other.said = 0;
+                }
+                self.trimming.snapshots.hear(node, list, other.lacks.1);
             }
             Upkeep::Size(bytes) => other.bytes = bytes,
             Upkeep::Pull { from, through } => self.take_pull(node, from, through),

@@ -4,12 +4,12 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Base, Opening, Phase, REST, Replicated, Told};
+use super::{Base, Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::replica::disk::{FOLDS, folds_in};
 use crate::replica::message::Message;
-use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over, put_last};
-use crate::replica::upkeep::{Room, Upkeep, WhenFull};
+use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Roll, Saved, Snapshots, narrow, pass_over, put_last};
+use crate::replica::upkeep::{Holds, Room, Upkeep, WhenFull};
 use crate::replica::{In, Members, Note, Place, Replica};
 use crate::time::{Duration, Instant};
 
@@ -48,6 +48,10 @@ pub(super) struct Trimming {
     stalled: BTreeSet<Saved>,
     /// The folds that are open on this node.
     open: Vec<String>,
+    /// Its voters with their copies, and the hash of those in its HOLDS.
+    voters: (Vec<(EntityId, u64)>, u64),
+    /// See [`Replicated::call_roll`].
+    question: u64,
 }
 
 impl Trimming {
@@ -78,6 +82,15 @@ impl Trimming {
     /// Whether a fold is open on this node.
     pub const fn has_open(&self) -> bool {
         !self.open.is_empty()
+    }
+
+    fn note_voters(&mut self, members: &Members) {
+        let voters = || members.voters().map(|it| (it.node, it.replica));
+        if !voters().eq(self.voters.0.iter().copied()) {
+            let bytes = voters().flat_map(|(node, copy)| node.0.into_iter().chain(copy.to_le_bytes()));
+            self.voters = (voters().collect(), crate::hash::of(&Vec::from_iter(bytes)));
+            self.said += 1;
+        }
     }
 
     /// If no records come, the next snapshot is the last one: nobody can miss it.
@@ -182,6 +195,16 @@ impl Replicated {
         self.settle(now);
     }
 
+    /// Asks all to say anew what they hold, if this number is greater than the last. [`Standings::answered`](crate::replica::Standings::answered)
+    /// reaches it when a majority of the voters has.
+    pub fn call_roll(&mut self, now: Instant, question: u64) {
+        if self.trimming.question < question {
+            self.trimming.question = question;
+            self.trimming.said += 1;
+            self.settle(now);
+        }
+    }
+
     /// The folds that are open on the other members that this copy can talk to; one may be named more than once.
     pub fn open_elsewhere(&self) -> impl Iterator<Item = &String> {
         self.others.values().filter(|other| other.is_up).flat_map(|other| &other.open)
@@ -268,7 +291,8 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
-        let witnesses = Vec::from_iter(self.witnesses(replica));
+        self.trimming.note_voters(replica.members());
+        let roll = self.roll(replica, &voters);
         let may_trim = self.knows_folds(replica) || self.trims_in_need(now, replica);
         let holders = self.holders(now, replica, &voters);
         let bound = if may_trim { self.trimming.snapshots.bound(self.me, &holders) } else { 0 };
@@ -285,7 +309,7 @@ impl Replicated {
             _ if *node == self.me => &open[..],
             other => other.map_or(&[][..], |other| &other.open),
         };
-        if snapshots.count(self.me, &voters, &witnesses, open) {
+        if snapshots.count(self.me, roll, open) {
             self.told.push_back(Told::Standings(snapshots.standings().clone()));
         }
         self.measure_extent();
@@ -326,6 +350,35 @@ impl Replicated {
             self.told.push_back(Told::Offers(offers));
         }
         is_trimmed || has_begun
+    }
+
+    fn roll(&self, replica: &Replica, voters: &[EntityId]) -> Roll {
+        let witnesses = Vec::from_iter(self.witnesses(replica));
+        let is_alike = |node: &EntityId| {
+            let has_same =
+                |other: &Other| other.voters == self.trimming.voters.1 || planted!(OldVotersForget);
+            *node == self.me || self.others.get(node).is_some_and(has_same)
+        };
+        let silent = self.others.iter().filter(|(node, other)| other.is_up && !replica.hears(node));
+        let has_said = |node: &EntityId| self.has_said(replica, node);
+        let answer = |node: &EntityId| match self.others.get(node) {
+            Some(other) if *node != self.me && !planted!(ForgottenFromMemory) => other.answer,
+            _ => self.trimming.question,
+        };
+        let mut answers = Vec::from_iter(witnesses.iter().map(answer));
+        answers.sort_unstable_by(|a, b| b.cmp(a));
+        Roll {
+            answered: answers.get(voters.len() / 2).copied().unwrap_or(0),
+            voters: voters.into(),
+            alike: witnesses.iter().copied().filter(is_alike).collect(),
+            witnesses,
+            silent: silent.map(|(node, _)| *node).collect(),
+            hears_all: replica.members().list.iter().all(|it| has_said(&it.node))
+                || planted!(LateMemberUnasked),
+            knows_gap: replica.leader().is_some_and(|it| has_said(&it))
+                || self.trimming.is_full()
+                || planted!(DoomedReturns),
+        }
     }
 
     /// Those of whom a majority has to hold a snapshot before this copy does without its records. One that catches up may have a list
@@ -455,7 +508,7 @@ impl Replicated {
     }
 
     fn say_what_it_holds(&mut self) {
-        let Trimming { snapshots, room, said, open, .. } = &self.trimming;
+        let Trimming { snapshots, room, said, open, voters, question, .. } = &self.trimming;
         let Some(own) = snapshots.own() else { return };
         let lacks = self.lacks_snapshot();
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
@@ -473,7 +526,9 @@ impl Replicated {
                 let message = Message::Upkeep(Upkeep::Size(self.trimming.bytes)).bytes().into();
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });
             }
-            let message = Message::Upkeep(Upkeep::Holds(*room, own.clone(), open.clone())).bytes().into();
+            let (room, voters, question, answer) = (*room, voters.1, *question, other.question);
+            let holds = Holds { room, voters, question, answer, list: own.clone(), open: open.clone() };
+            let message = Message::Upkeep(Upkeep::Holds(holds)).bytes().into();
             self.told.push_back(Told::Send { to: *node, link: other.link, message });
         }
         let Phase::Keeping(replica, _) = &self.phase else { return };

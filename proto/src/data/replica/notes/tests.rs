@@ -74,13 +74,14 @@ impl World {
         let word = |node: usize, (note, is_open)| Word {
             node: EntityId([node as u8; 32]),
             votes: true,
+            is_alike: true,
             note: Some(note),
             is_full: false,
             is_open,
         };
         let others = Vec::from_iter(NODES.into_iter().filter_map(|it| Some(word(it, member.heard[it]?))));
         member.standing.hear(word(node, member.says()), &others, 3);
-        member.standing.has_word = !others.is_empty();
+        (member.standing.has_word, member.standing.hears_all) = (!others.is_empty(), others.len() == 2);
         self
     }
 
@@ -133,7 +134,7 @@ impl World {
                     self.forgotten = Some(note);
                     for other in NODES.into_iter().filter(|it| *it != node) {
                         let has_answered = heard[other].is_some_and(|(its, _)| its == note.harmless());
-                        assert!(has_answered || heard[other].is_none() || !is_patient, "{self:#?}");
+                        assert!(has_answered || !is_patient, "{self:#?}");
                         self.members[other].was_passed_over |= !has_answered;
                     }
                 }
@@ -248,14 +249,26 @@ fn so_it_is_with_slow_disks_or_a_second_call() {
     ends_in_all_ways(Limits { forgets: [1, 0, 1], ..ONE_EACH });
 }
 
+fn word(node: u8, note: Option<Note>) -> Word {
+    Word { node: EntityId([node; 32]), votes: true, is_alike: true, note, is_full: false, is_open: false }
+}
+
 #[test]
 fn a_member_without_a_place_holds_up_no_forgetting_and_helps_no_opening() {
     for (stage, is_agreed) in [(Stage::Needed, false), (Stage::Ending, true), (Stage::Forgotten, true)] {
-        let note = Some(Note { generation: 1, stage });
-        let own = Word { node: EntityId([1; 32]), votes: true, note, is_full: false, is_open: false };
-        let mut standing = Standing::default();
-        standing.hear(own, &[Word { node: EntityId([2; 32]), note: None, is_full: true, ..own }], 3);
-        assert_eq!(standing.agreed == note, is_agreed);
+        let (note, mut standing) = (Some(Note { generation: 1, stage }), Standing::default());
+        standing.hear(word(1, note), &[Word { is_full: true, ..word(2, None) }], 3);
+        assert_eq!([standing.agreed == note, standing.is_promised], [is_agreed; 2]);
+    }
+}
+
+#[test]
+fn the_promise_of_a_member_that_has_other_voters_does_not_count() {
+    let [ending, forgotten] = [Stage::Ending, Stage::Forgotten].map(|stage| Note { stage, ..FIRST });
+    for (is_alike, step) in [(false, Step::Wait), (true, Step::Write(forgotten))] {
+        let mut standing = Standing { has_word: true, ..Standing::default() };
+        standing.hear(word(1, Some(ending)), &[Word { is_alike, ..word(2, Some(ending)) }], 3);
+        assert_eq!(standing.forgetting(Some(ending), false), step);
     }
 }
 

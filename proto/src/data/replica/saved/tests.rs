@@ -27,7 +27,9 @@ fn again(saved: Saved) -> Saved {
 }
 
 fn count(all: &mut Snapshots, voters: usize, witnesses: usize) {
-    all.count(NODES[0], &NODES[..voters], &NODES[..witnesses], |_| &[]);
+    let roll =
+        Roll { voters: NODES[..voters].into(), witnesses: NODES[..witnesses].into(), ..Roll::default() };
+    all.count(NODES[0], roll, |_| &[]);
 }
 
 fn known(own: &[Saved], others: &[&[Saved]]) -> Snapshots {
@@ -104,13 +106,18 @@ fn notes_and_snapshots_are_taken_each_by_itself() {
 #[test]
 fn a_fold_that_is_open_comes_back_only_if_its_state_can_go_on() {
     let open = [String::from("sum")];
-    for (is_open, gap, due) in
-        [(false, 5, forgotten(0)), (true, 5, needed(1)), (true, 6, empty(0, Stage::Ending))]
-    {
+    let ending = empty(0, Stage::Ending);
+    for (is_open, gap, knows_gap, due) in [
+        (false, 5, true, forgotten(0)),
+        (true, 5, true, needed(1)),
+        (true, 6, true, ending.clone()),
+        (true, 5, false, ending),
+    ] {
         let mut all = known(&[blob(5, 1)], &[]);
         all.hear(NODES[1], [forgotten(0)].into(), gap);
         all.has_records(0, 5);
-        all.count(NODES[0], &NODES, &NODES, |node| if is_open && *node == NODES[0] { &open } else { &[] });
+        let roll = Roll { voters: NODES.into(), knows_gap, ..Roll::default() };
+        all.count(NODES[0], roll, |node| if is_open && *node == NODES[0] { &open } else { &[] });
         assert_eq!(all.standings.due.get("sum"), Some(&due.note));
     }
 }
