@@ -25,6 +25,7 @@ mod room;
 mod shift;
 mod spoiled;
 mod stalls;
+mod standby;
 mod states;
 mod sweeps;
 mod takeovers;
@@ -302,6 +303,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a member that does not know its voters is to forget a state", reopened::outvoted),
     ("a member is back with a state that is forgotten, and cannot go on", reopened::doomed),
     ("a member is to forget a state of which it has not heard yet", reopened::unheard),
+    ("each call that waits for notes meets learners that are no majority", sweeps::notes),
+    ("a member starts again behind each of its notes", sweeps::restarts),
+    ("all members of a standby tell it much at once", standby::crowded),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

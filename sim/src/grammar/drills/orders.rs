@@ -302,8 +302,9 @@ pub(super) fn ruled_out(crew: &mut Crew) -> Outcome {
     crew.world.set_links(1, SPARE, &LinkConfig::delay(ms(1)));
     crew.world.link(SPARE, 1).config.delay = ms(WAY);
     let order = crew.case([Order::Prefer(Some(1)), Order::Elect(1)].each_ref()).clone();
-    for step in 1..=4 {
-        Order::Prefer(Some(1)).is_done(crew, 1)?;
+    // The leader may remember an earlier order of the same member.
+    for (earlier, step) in [1, SPARE].into_iter().flat_map(|node| (1..=4).map(move |step| (node, step))) {
+        Order::Prefer(Some(1)).is_done(crew, earlier)?;
         crew.elects(1)?;
         crew.world.run_for(WATCH / 2)?;
         let (log, id) = (crew.log(SPARE), crew.id(2));

@@ -2,11 +2,13 @@
 
 use std::pin::Pin;
 
+use net_proto::replica::Note;
+use net_sdk::fold::FoldError;
 use net_sdk::log::{LogError, ReplicaFailure};
 use net_sdk::{EntityId, RemoteLog, ReplicatedLog, rt};
 
-use super::crew::{ALL, Crew, DESK, Outcome, RECORDS, SPARE, VOTERS, WATCH};
-use super::tally::Kind;
+use super::crew::{ALL, Crew, DESK, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::tally::{self, Kind, OLD};
 use crate::grammar::work::ms;
 
 /// A commit begins so, and has its content so many bytes later.
@@ -28,10 +30,13 @@ fn records() -> [Vec<u8>; 1] {
 }
 
 /// Each call whose `Ok` says that something is committed, and whether it comes from elsewhere.
-const PROMISES: [(&str, bool, Promise); 10] = [
+const PROMISES: [(&str, bool, Promise); 12] = [
     ("append", false, |log, _, _| call(async move { log.append_all(&records())?.await })),
     ("append_once", false, |log, _, _| {
         call(async move { log.append_once(log.append_name(), &records()).await })
+    }),
+    ("append_if", false, |log, _, _| {
+        call(async move { log.append_if(log.latest().await?, Kind::Plain.record(0))?.await })
     }),
     ("barrier", false, |log, _, _| call(async move { log.barrier().await })),
     ("prefer", false, |log, _, ids| call(async move { log.prefer(ids[0]).await })),
@@ -44,6 +49,9 @@ const PROMISES: [(&str, bool, Promise); 10] = [
     ("members", false, |log, _, ids| call(async move { log.members(ids).await })),
     ("members, once more", false, |log, _, ids| call(async move { log.members(ids).await })),
     ("append", true, |_, log, _| call(async move { log.append_all(&records()).await })),
+    ("append_once", true, |_, log, _| {
+        call(async move { log.append_once(log.append_name().await?, &records()).await })
+    }),
     ("prefer", true, |_, log, _| call(async move { log.prefer(None).await })),
     ("members", true, |_, log, [ids @ .., _]| call(async move { log.members(ids).await })),
 ];
@@ -129,4 +137,62 @@ pub(super) fn closings(crew: &mut Crew) -> Outcome {
     }
     crew.latest(3)?;
     crew.has_all(3)
+}
+
+/// Each call that waits for the notes of a majority. One voter and two learners take them at once, and are none.
+pub(super) fn notes(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open(&[SPARE, 5])?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let node = crew.case([1, SPARE]);
+    for (name, opens) in [("fold", true), ("forget_fold", false), ("fold, once more", true)] {
+        crew.world.run_for(WATCH)?;
+        let log = crew.log(node);
+        let promise = if opens {
+            call(async move {
+                tally::open(log, OLD).await?.end().await;
+                Ok::<_, FoldError>(())
+            })
+        } else {
+            call(tally::forget(log))
+        };
+        crew.notes(format!("the snapshots of two voters stall, and {node} gets `{name}`"));
+        [2, 3].into_iter().for_each(|it| crew.folder(it, SNAPSHOTS).stall());
+        let calls = [crew.begins(node, promise)];
+        crew.wait(&format!("durable: `{name}` waits for a majority of the voters"), 4 * WATCH, &calls)?;
+        [2, 3].into_iter().for_each(|it| crew.folder(it, SNAPSHOTS).go_on());
+        crew.succeeds(&format!("available: `{name}` ends when they have it"), &calls[0])?;
+    }
+    Ok(())
+}
+
+/// A member starts again behind each of its notes, and nobody tells it anything. Its marks have the one before, as no commit has followed.
+pub(super) fn restarts(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let node = crew.case([2, 3]);
+    let noted = |crew: &Crew| {
+        let files = crew.files(node, SNAPSHOTS, "");
+        files.iter().filter_map(|file| Note::in_file(file)).map(|(.., note)| note).max()
+    };
+    crew.compute(&[1], OLD)?;
+    for opens in [false, true, false] {
+        crew.rests(1)?;
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.world.run_for(WATCH)?;
+        crew.elects(1)?;
+        crew.folder(node, RECORDS).stall();
+        if opens { crew.compute(&[1], OLD) } else { crew.forgets(1) }?;
+        crew.world.run_for(WATCH / 4)?;
+        let before = noted(crew);
+        crew.holds("forgotten: a member notes it", before.is_some_and(|it| it.is_forgotten() != opens))?;
+        crew.cuts(node, true);
+        crew.kills(node);
+        crew.folder(node, RECORDS).go_on();
+        let calls = crew.begin_to_open(&[node], &|log| log)?;
+        crew.world.run_for(WATCH)?;
+        crew.equal("marks: a note outlasts a start", noted(crew), before)?;
+        crew.cuts(node, false);
+        crew.have_opened(&[node], &calls)?;
+    }
+    Ok(())
 }
