@@ -39,8 +39,12 @@ where
         log.status().leader
     });
     let leader = if leader == Some(id(1)) { 1 } else { 2 };
-    // Its record has been to the leader, and the answers to that are on their way.
-    all.run_for(WAY * 14 / 5);
+    // A record of it has been to the leader, and the answers to that are on their way; or the list itself has just left the leader.
+    let list = |it: Status| (Vec::from_iter(it.voters()), it.preferred);
+    let (before, end) = (list(logs[leader as usize].status()), all.world.now() + WAY * 14 / 5);
+    while all.world.now() < end && list(logs[leader as usize].status()) == before {
+        all.run_for(MS);
+    }
     let disks = [0, 3 - leader].map(|host| all.world.disk(host, "node/net-logs/orders"));
     disks.iter().for_each(|disk| disk.worsen(0, &DiskFault::Slow(800 * MS)));
     let second = all.begin(leader, change(logs[leader as usize].clone()));
