@@ -48,10 +48,15 @@ fn a_recovered_log_has_no_refused_snapshot_of_the_old_one() {
         all.world.disk(2, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
         all.run_for(100 * MS);
         (0..2).for_each(|host| all.crash(host));
-        all.world.disk(2, SNAPSHOTS).mend(0);
         all.run_for(secs(10));
-        let (has_one, mesh) = (furthest(&all) > 100, all.node(3));
-        all.on(3, async move { mesh.connect(id(2)).await.unwrap().log("orders").recover().await }).unwrap();
+        let mesh = all.node(3);
+        let order =
+            all.begin(3, async move { mesh.connect(id(2)).await.unwrap().log("orders").recover().await });
+        // The order waits 3 s for a leader, and the member tries each second to remove that file.
+        all.run_for(2_950 * MS);
+        all.world.disk(2, SNAPSHOTS).mend(0);
+        let has_one = furthest(&all) > 100;
+        all.end(&order).unwrap();
         assert!(furthest(&all) <= all.status(2).committed, "seed {seed}");
         has_one
     };

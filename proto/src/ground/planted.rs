@@ -271,6 +271,7 @@ bugs! {
     OldVotersForget: "a member that lags forgets a fold with a majority of voters that have been replaced",
     DoomedReturns: "a forgotten fold comes back before its member knows what the leader has removed",
     ForgottenFromMemory: "`forget_fold` says `Ok` for a fold of which its member has not heard yet",
+    FullVoterUncounted: "no fold is forgotten with the help of a voter that has had no room for the newest list of members",
     ForgottenAlone: "`forget_fold` ends before another member has noted it",
     EndingSkipped: "a fold is forgotten before a majority has noted that it ends",
     NeedUnnoted: "a new voter counts as having a fold that it has not noted, as long as nobody has made a snapshot",

@@ -150,6 +150,7 @@ struct Other {
     extent: Extent,
     /// See [`Holds`](super::Holds).
     open: Vec<String>,
+    listed: u64,
     voters: u64,
     question: u64,
     answer: u64,

@@ -116,7 +116,7 @@ pub struct Standing {
     /// The newest one that it has heard of, and the newest one which a majority of the voters was seen to have reached.
     newest: Option<Note>,
     agreed: Option<Note>,
-    /// A majority of the voters holds the newest one now, and has no other voters than this copy; and so does each member that it hears.
+    /// A majority of the voters holds the newest one now, and knows of no later voters than this copy; and so does each member that it hears.
     is_promised: bool,
     is_unanimous: bool,
     /// A member that has the fold open; this one, if it does.
@@ -169,7 +169,7 @@ impl Standing {
     /// The note that the copy should take. One whose program has the fold open removes nothing. It brings the fold back if it
     /// `has` what the state needs; else the others would keep all records for a state that cannot go on.
     pub(super) fn due(&self, has: bool) -> Option<Note> {
-        let is_defended = self.is_open && self.own.is_some_and(|own| !own.is_forgotten());
+        let is_defended = self.is_open && !self.own.is_some_and(Note::is_forgotten);
         let due = match self.newest? {
             newest if !is_defended => newest,
             newest if has => newest.needed(),

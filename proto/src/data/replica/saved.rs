@@ -158,11 +158,11 @@ pub(super) struct Roll {
     pub voters: Vec<EntityId>,
     /// Those of them of which it is sure that they lack what they have not named,
     pub witnesses: Vec<EntityId>,
-    /// and those of these that have the same voters. While they are a majority, each majority in use has one of them.
+    /// and those of these that know of no later voters. While they are a majority, each majority in use has one of them.
     pub alike: Vec<EntityId>,
     /// The nodes that have a link and do not answer.
     pub silent: Vec<EntityId>,
-    /// Each member answers, and has said what it holds.
+    /// Each member answers, has said what it holds, and has no later list.
     pub hears_all: bool,
     /// So has its leader, whose gap decides whether this copy goes on without records; or it cannot wait for that.
     pub knows_gap: bool,
@@ -546,7 +546,7 @@ impl Snapshots {
             // A new fold may begin behind records that are gone, and only its snapshot says so: notes must not make its majority.
             let mut entries = all.iter().filter_map(|(_, list, _)| list.get(name));
             let is_due = |due: &Note| *due != Note::default() || entries.any(|it| it.form == Form::Empty);
-            let due = standing.due(has_it).filter(is_due).filter(|_| !words[0].is_full);
+            let due = standing.due(has_it).filter(is_due).filter(|_| self.own.is_some() && !words[0].is_full);
             standings.due.extend(due.map(|it| (name.clone(), it)));
             standings.folds.insert(name.clone(), standing);
         }

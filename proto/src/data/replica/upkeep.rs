@@ -155,7 +155,9 @@ impl Answer {
 pub struct Holds {
     /// Whether its disk is full.
     pub room: Room,
-    /// A hash of its voters, with their copies.
+    /// The position of its newest list of members,
+    pub listed: u64,
+    /// and a hash of the voters in that, with their copies.
     pub voters: u64,
     /// Counts how often it has asked all to say this anew,
     pub question: u64,
@@ -202,13 +204,14 @@ impl Upkeep {
             HOLDS => {
                 let rooms = [Room::Enough, Room::Full, Room::StepsAside, Room::OnlyRecords];
                 let room = *rooms.get(usize::from(r.u8("room")?)).ok_or(DecodeError::Invalid("room"))?;
+                let listed = number(r, "listed")?;
                 let (voters, question, answer) = (r.u64("voters")?, r.u64("question")?, r.u64("answer")?);
                 let list = (0..r.u8("folds")?).map(|_| saved(r)).collect::<Result<_, _>>()?;
                 let mut open = Vec::new();
                 while !r.is_empty() && open.len() < MAX_FOLDS {
                     open.push(name(r)?);
                 }
-                Self::Holds(Holds { room, voters, question, answer, list, open })
+                Self::Holds(Holds { room, listed, voters, question, answer, list, open })
             }
             PULL => Self::Pull { from: number(r, "from")?, through: number(r, "through")? },
             PULLED => match (number(r, "from")?, Answer::decode(r)?) {
@@ -225,9 +228,9 @@ impl Upkeep {
 
     pub(super) fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         match self {
-            Self::Holds(Holds { room, voters, question, answer, list, open }) => {
+            Self::Holds(Holds { room, listed, voters, question, answer, list, open }) => {
                 w.put(&[HOLDS, *room as u8])?;
-                [voters, question, answer].into_iter().try_for_each(|it| w.u64(*it))?;
+                [listed, voters, question, answer].into_iter().try_for_each(|it| w.u64(*it))?;
                 w.u8(list.len() as u8)?;
                 list.iter().try_for_each(|Saved { name, through, form, note }| {
                     w.bytes(name.as_bytes())?;
@@ -275,6 +278,7 @@ impl Upkeep {
         ];
         let holds = Holds {
             room: Room::Full,
+            listed: 6,
             voters: 0x55,
             question: 2,
             answer: 3,

@@ -266,16 +266,22 @@ pub(super) fn unasked(crew: &mut Crew) -> Outcome {
     crew.holds("forgotten: an open state is not", is_refused && !crew.snapshots(2).is_empty())
 }
 
-/// Member 1 takes no records, and so does not know that it has lost its vote. It is cut off with member 2, and the others use the state.
+/// Member 1 takes no records, and so does not know that it has lost its vote. It is cut off with member 2, and is to forget the state.
+/// Or member 2 is the one that has lost its vote; then its successor dies, and the leader needs member 1 for that.
 pub(super) fn outvoted(crew: &mut Crew) -> Outcome {
     rests(crew)?;
     crew.open(&[SPARE])?;
     crew.elects(3)?;
     crew.folder(1, RECORDS).worsen(0, &DiskFault::Full);
     crew.floods(3)?;
-    let (log, voters) = (crew.log(3), [2, 3, SPARE].map(|node| crew.id(node)));
+    let stays = crew.case([2, 1]);
+    let (log, voters) = (crew.log(3), [stays, 3, SPARE].map(|node| crew.id(node)));
     crew.does(3, "members: they change", async move { log.members(voters).await })?;
     crew.world.run_for(WATCH)?;
+    if stays == 1 {
+        crew.kills(SPARE);
+        return crew.forgets(3);
+    }
     crew.world.partition(&[1, 2], &[DESK, 3, SPARE], true);
     let call = crew.has_begun(1, tally::forget(crew.log(1)))?;
     crew.wait("forgotten: it takes a majority of those who vote now", PATIENCE, &[call])?;

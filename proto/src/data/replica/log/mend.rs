@@ -110,8 +110,9 @@ impl Replicated {
     pub(super) fn upkeep(&mut self, now: Instant, node: EntityId, message: Upkeep) {
         let Some(other) = self.others.get_mut(&node) else { return };
         match message {
-            Upkeep::Holds(Holds { room, voters, question, answer, list, open }) => {
-                (other.room, other.voters, other.answer, other.open) = (room, voters, answer, open);
+            Upkeep::Holds(Holds { room, listed, voters, question, answer, list, open }) => {
+                (other.room, other.answer, other.open) = (room, answer, open);
+                (other.listed, other.voters) = (listed, voters);
                 if core::mem::replace(&mut other.question, question) != question {
                     other.said = 0;
                 }

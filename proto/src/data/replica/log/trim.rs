@@ -10,7 +10,7 @@ use crate::replica::disk::{FOLDS, folds_in};
 use crate::replica::message::Message;
 use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Roll, Saved, Snapshots, narrow, pass_over, put_last};
 use crate::replica::upkeep::{Holds, Room, Upkeep, WhenFull};
-use crate::replica::{In, Members, Note, Place, Replica};
+use crate::replica::{In, Member, Members, Note, Place, Replica};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
@@ -48,7 +48,8 @@ pub(super) struct Trimming {
     stalled: BTreeSet<Saved>,
     /// The folds that are open on this node.
     open: Vec<String>,
-    /// Its voters with their copies, and the hash of those in its HOLDS.
+    /// What its HOLDS says of its newest list of members: the position, and the hash of those voters.
+    listed: u64,
     voters: (Vec<(EntityId, u64)>, u64),
     /// See [`Replicated::call_roll`].
     question: u64,
@@ -84,7 +85,8 @@ impl Trimming {
         !self.open.is_empty()
     }
 
-    fn note_voters(&mut self, members: &Members) {
+    fn note_list(&mut self, (listed, members): &(u64, Members)) {
+        self.said += u64::from(core::mem::replace(&mut self.listed, *listed) != *listed);
         let voters = || members.voters().map(|it| (it.node, it.replica));
         if !voters().eq(self.voters.0.iter().copied()) {
             let bytes = voters().flat_map(|(node, copy)| node.0.into_iter().chain(copy.to_le_bytes()));
@@ -291,7 +293,7 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
-        self.trimming.note_voters(replica.members());
+        self.trimming.note_list(replica.kept.newest());
         let roll = self.roll(replica, &voters);
         let may_trim = self.knows_folds(replica) || self.trims_in_need(now, replica);
         let holders = self.holders(now, replica, &voters);
@@ -353,28 +355,27 @@ impl Replicated {
     }
 
     fn roll(&self, replica: &Replica, voters: &[EntityId]) -> Roll {
+        let Trimming { listed, voters: (_, hash), question, .. } = self.trimming;
+        let other = |node: &EntityId| self.others.get(node).filter(|_| *node != self.me);
+        let is_older = |it: &Other| it.listed <= replica.kept.settled.0 && !planted!(FullVoterUncounted);
+        let is_alike = |it: &Other| it.voters == hash || is_older(it) || planted!(OldVotersForget);
         let witnesses = Vec::from_iter(self.witnesses(replica));
-        let is_alike = |node: &EntityId| {
-            let has_same =
-                |other: &Other| other.voters == self.trimming.voters.1 || planted!(OldVotersForget);
-            *node == self.me || self.others.get(node).is_some_and(has_same)
-        };
+        let alike = Vec::from_iter(witnesses.iter().copied().filter(|node| other(node).is_none_or(is_alike)));
+        let answer =
+            |node| other(node).filter(|_| !planted!(ForgottenFromMemory)).map_or(question, |it| it.answer);
+        let mut answers = Vec::from_iter(alike.iter().map(answer));
+        answers.sort_unstable_by(|a, b| b.cmp(a));
         let silent = self.others.iter().filter(|(node, other)| other.is_up && !replica.hears(node));
         let has_said = |node: &EntityId| self.has_said(replica, node);
-        let answer = |node: &EntityId| match self.others.get(node) {
-            Some(other) if *node != self.me && !planted!(ForgottenFromMemory) => other.answer,
-            _ => self.trimming.question,
-        };
-        let mut answers = Vec::from_iter(witnesses.iter().map(answer));
-        answers.sort_unstable_by(|a, b| b.cmp(a));
+        // A newer list may have more members.
+        let is_all = |it: &Member| has_said(&it.node) && other(&it.node).is_none_or(|it| it.listed <= listed);
         Roll {
             answered: answers.get(voters.len() / 2).copied().unwrap_or(0),
             voters: voters.into(),
-            alike: witnesses.iter().copied().filter(is_alike).collect(),
             witnesses,
+            alike,
             silent: silent.map(|(node, _)| *node).collect(),
-            hears_all: replica.members().list.iter().all(|it| has_said(&it.node))
-                || planted!(LateMemberUnasked),
+            hears_all: replica.members().list.iter().all(is_all) || planted!(LateMemberUnasked),
             knows_gap: replica.leader().is_some_and(|it| has_said(&it))
                 || self.trimming.is_full()
                 || planted!(DoomedReturns),
@@ -508,7 +509,7 @@ impl Replicated {
     }
 
     fn say_what_it_holds(&mut self) {
-        let Trimming { snapshots, room, said, open, voters, question, .. } = &self.trimming;
+        let Trimming { snapshots, room, said, open, listed, voters, question, .. } = &self.trimming;
         let Some(own) = snapshots.own() else { return };
         let lacks = self.lacks_snapshot();
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
@@ -527,7 +528,8 @@ impl Replicated {
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });
             }
             let (room, voters, question, answer) = (*room, voters.1, *question, other.question);
-            let holds = Holds { room, voters, question, answer, list: own.clone(), open: open.clone() };
+            let (listed, list, open) = (*listed, own.clone(), open.clone());
+            let holds = Holds { room, listed, voters, question, answer, list, open };
             let message = Message::Upkeep(Upkeep::Holds(holds)).bytes().into();
             self.told.push_back(Told::Send { to: *node, link: other.link, message });
         }

@@ -123,6 +123,22 @@ fn a_fold_that_is_open_comes_back_only_if_its_state_can_go_on() {
 }
 
 #[test]
+fn a_copy_takes_no_note_before_it_has_read_its_own_and_none_that_ends_what_it_has_open() {
+    let (open, mut all) = ([String::from("sum")], Snapshots::default());
+    all.hear(NODES[1], [forgotten(0)].into(), 0);
+    let due = |all: &mut Snapshots| {
+        let roll = Roll { voters: NODES.into(), knows_gap: true, ..Roll::default() };
+        all.count(NODES[0], roll, |node| if *node == NODES[0] { &open } else { &[] });
+        all.standings.due.get("sum").copied()
+    };
+    assert_eq!(due(&mut all), None);
+    all.hold(Vec::new());
+    assert_eq!(due(&mut all), Some(empty(0, Stage::Ending).note));
+    all.hold([empty(0, Stage::Ending)].into());
+    assert_eq!(due(&mut all), Some(needed(1).note));
+}
+
+#[test]
 fn a_fold_is_fragile_until_a_majority_has_its_records_or_a_snapshot_of_them() {
     let mut all = known(&[needed(0)], &[]);
     let is_fragile = |all: &mut Snapshots| {
