@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use net_proto::storage::Storage;
@@ -20,8 +20,11 @@ pub struct Knobs {
     pub batches_left: AtomicU64,
     /// Set once a batch was refused.
     pub no_batches: AtomicBool,
-    /// Sends in a row that are out of buffers from now on.
+    /// Milliseconds for which all sends are out of buffers, from the next one on. A number of sends would last for minutes once the node
+    /// gives them up, and only probes.
     pub busy: AtomicU64,
+    /// When that ends, once it has begun.
+    pub busy_until: Mutex<Option<std::time::Instant>>,
     /// Each n-th send is out of buffers; 0: none.
     pub busy_every: AtomicU64,
     /// Bytes of receive buffer to ask for; 0: what the node asks for.
@@ -42,12 +45,24 @@ impl Default for Knobs {
             batches_left: AtomicU64::new(u64::MAX),
             no_batches: AtomicBool::new(false),
             busy: zero(),
+            busy_until: Mutex::default(),
             busy_every: zero(),
             recv_buffer: zero(),
             sends: zero(),
             batches: zero(),
             refused: zero(),
         }
+    }
+}
+
+impl Knobs {
+    fn is_busy(&self) -> bool {
+        let mut until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = std::time::Instant::now();
+        if let time @ 1.. = self.busy.swap(0, SeqCst) {
+            *until = Some(now + std::time::Duration::from_millis(time));
+        }
+        until.is_some_and(|until| now < until)
     }
 }
 
@@ -142,9 +157,7 @@ impl UdpTx for Tx {
         let knobs = &self.knobs;
         let sends = knobs.sends.fetch_add(1, SeqCst) + 1;
         let every = knobs.busy_every.load(SeqCst);
-        let less = |left: u64| left.checked_sub(1);
-        if (every > 0 && sends.is_multiple_of(every)) || knobs.busy.fetch_update(SeqCst, SeqCst, less).is_ok()
-        {
+        if knobs.is_busy() || every > 0 && sends.is_multiple_of(every) {
             return self.refuse(ErrorKind::ResourceBusy);
         }
         if transmit.segment.is_some_and(|size| size < transmit.data.len()) {

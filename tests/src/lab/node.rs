@@ -243,7 +243,7 @@ async fn obey(command: &str, mesh: &Mesh, shared: &Arc<Shared>, knobs: &Knobs) -
             Ok(none())
         }
         "busy" => {
-            knobs.busy.store(words.get("sends"), SeqCst);
+            knobs.busy.store(words.get("ms"), SeqCst);
             Ok(none())
         }
         "report" => report(mesh, shared, knobs).await.map_err(|e| e.to_string()),

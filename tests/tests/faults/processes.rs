@@ -23,9 +23,9 @@ fn the_system_is_out_of_buffers() {
     let to = b.addr;
     let mut pair = Pair::pour(a, b, to);
     pair.progress(500);
-    pair.a.call("busy sends=300").expect("a knob");
+    pair.a.call("busy ms=300").expect("a knob");
+    pair.a.reaches("refused", 300);
     pair.progress(500);
-    assert!(pair.a.report().get("refused") >= 300);
     pair.end();
 }
 
