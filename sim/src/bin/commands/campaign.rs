@@ -41,6 +41,8 @@ const AMONG: u64 = 400;
 const OF_RUNBOOK: u64 = 48;
 /// From one seed of a scenario to the next: a prime, so that it comes to each one once.
 const STRIDE: u64 = 137;
+/// A campaign that has only a time goes through its scenarios so many times more at most, each with the next seeds.
+const ROUNDS: u64 = 50;
 
 fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> {
     let mut found = vec![None; names.len()];
@@ -113,7 +115,11 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     }
     let (runs, from) = (given[0].unwrap_or(1_000), given[1].unwrap_or(0));
     let (time, faults) = (Duration::from_secs(given[2].unwrap_or(20)), given[3].unwrap_or(40) as u32);
-    let seeds = schedule(&only, runs, from);
+    let mut seeds = schedule(&only, runs, from);
+    let enough = seeds.len();
+    // Who gives only a time wants it used.
+    let rounds = given[6].filter(|_| given[0].is_none()).map_or(0, |time| time.min(ROUNDS));
+    (1..=rounds).for_each(|round| seeds.extend(schedule(&only, runs, from.saturating_add(round * runs))));
     let count = seeds.len();
     let plan = move |at: usize| {
         let (name, nodes, seed) = seeds[at];
@@ -142,13 +148,13 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
         took.as_secs_f64()
     );
     // Only all seeds together have to reach everything.
-    let has_reached = missing.is_empty() || tried < count;
+    let has_reached = missing.is_empty() || tried < enough;
     Ok(if failed == 0 && tried > 0 && has_reached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// `world traces`: the trace hash of seed after seed, a line each. Two builds must print the same.
 ///
-/// Every seed is a mesh of four under random faults; every tenth the whole SDK as well.
+/// Every seed is a mesh of four under random faults; every tenth the whole SDK as well, and every twentieth the scenarios of replicated logs.
 pub fn traces(args: &[String]) -> Result<ExitCode, String> {
     let given = numbers(args, &["--seeds", "--from"])?;
     let (seeds, from) = (given[0].unwrap_or(1_000), given[1].unwrap_or(0));
@@ -161,6 +167,12 @@ pub fn traces(args: &[String]) -> Result<ExitCode, String> {
             let (mut world, _): (World, _) = workload::sdk(seed, 3, Ciphers::Portable, true);
             world.run_for(Duration::from_secs(3)).map_err(|failure| format!("seed {seed}: {failure}"))?;
             println!("{seed} sdk {:016x}", world.trace());
+        }
+        let of_logs = SCENARIOS.iter().filter(|it| ["replicas", "runbook", "rush"].contains(&it.0));
+        for (name, nodes, _) in of_logs.filter(|_| seed % 20 == 19) {
+            let plan = Plan::random(seed, &scenario::swarm(name, *nodes, Duration::from_secs(4)).at_most(20));
+            let trace = live(&plan).map_err(|failure| format!("seed {seed}: {failure}"))?;
+            println!("{seed} {name} {trace:016x}");
         }
     }
     Ok(ExitCode::SUCCESS)
