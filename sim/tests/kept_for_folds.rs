@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::fold::{Fold, FoldError, Folded};
-use net_sdk::log::{LogError, Refused, WhenFull};
+use net_sdk::log::{Entry, Log, LogError, Refused, Start, WhenFull};
 use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
@@ -341,4 +341,26 @@ fn a_copy_that_is_restored_on_a_full_disk_trims_by_what_it_knows_itself() {
     all.start(2);
     let restores = all.node(2).log("orders").keep(KEEP).when_full(WhenFull::Trim).restore();
     all.on(2, async move { restores.await.expect("it opens").latest().await.expect("a majority") });
+}
+
+#[test]
+fn a_log_of_one_machine_keeps_nothing_for_a_fold_that_was_forgotten_just_before_a_crash() {
+    let mut all = Machines::new(&[""]);
+    let open = || Log::folder("log").keep(KEEP).open();
+    let _log = all.on(0, async move {
+        let log = open().await.unwrap();
+        log.fold::<Count>().await.unwrap().close().await;
+        log.append("the hold is durable with this").unwrap().await.unwrap();
+        log.forget_fold(Count::NAME).await.unwrap();
+        log
+    });
+    all.crash(0);
+    all.start(0);
+    all.on(0, async move {
+        let log = open().await.unwrap();
+        for _ in 0..72 {
+            log.append(vec![7; 1 << 20]).unwrap().await.unwrap();
+        }
+        assert!(matches!(log.tail(Start::At(1)).next().await, Ok(Entry::Lost { .. })));
+    });
 }

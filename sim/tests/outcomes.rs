@@ -571,7 +571,7 @@ fn no_name_and_no_fold_opens_for_which_no_records_would_be_kept() {
         write(&mut all, records, MS);
         all.crash(0);
         let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
-        let note = disk.names().into_iter().find(|it| it.ends_with("forgotten")).unwrap();
+        let note = disk.names().into_iter().find(|it| it.ends_with("ended")).unwrap();
         (1..255).for_each(|n| disk.put(&note.replace("events", &format!("old-{n}")), b""));
         all.start(0);
         all.open([0], |log| log.keep(KEEP));

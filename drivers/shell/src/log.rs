@@ -219,6 +219,8 @@ struct State {
     left: Vec<u64>,
     /// Marks that the files do not have yet, by key; in memory all that there are.
     marks: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The disk of a log that is not replicated has all that were set.
+    is_marked: bool,
     readers: u64,
     /// Positions that readers have passed before they left, and that have no record for them; the newest last. Who asks again goes on
     /// behind those, so a stretch is read once, however long it is and however soon each reader gives up.
@@ -243,6 +245,7 @@ impl State {
             pages: BTreeMap::new(),
             left: Vec::new(),
             marks: BTreeMap::new(),
+            is_marked: true,
             readers: 0,
             hidden: VecDeque::new(),
             error: None,
@@ -506,8 +509,15 @@ impl Log {
             state.tail.hold(first);
             return;
         }
+        state.is_marked = false;
         drop(state);
         shared.bell.ring();
+    }
+
+    /// Waits until all [holds](Self::hold) of a log that is not replicated are durable: up to a second if no record comes, and while the disk
+    /// is full. Dropping the future has no effect.
+    pub async fn holds_stored(&self) -> Result<(), LogError> {
+        self.0.shared.until(|state| if state.is_marked { Some(Ok(())) } else { state.end().map(Err) }).await
     }
 
     /// A reader that begins with the record at this position; with the oldest for `None`.
@@ -872,6 +882,9 @@ impl Task {
         let mut state = lock(&self.shared.state);
         let mut news = state.is_full != is_full;
         state.is_full = is_full;
+        if !state.is_marked && state.marks.is_empty() && self.files.is_settled() {
+            (state.is_marked, news) = (true, true);
+        }
         let failure = error.filter(|_| state.error.is_none()).cloned();
         if let Some(why) = &failure {
             let folder = self.shared.folder.clone().unwrap_or_default();

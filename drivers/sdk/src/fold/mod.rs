@@ -469,11 +469,12 @@ impl Log {
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
     /// a [gap](FoldError::Gap). Fails with [`FoldError::StillOpen`] while it is open on this node. A name that the log does not know is no error.
+    /// `Ok`: that is durable, which takes up to a second, and waits while the disk is full. The folder `fold-NAME` with the state's own snapshots stays.
     ///
-    /// On a replicated log `Ok` says that a majority of the voters has forgotten it, and has dropped its snapshots; the other members follow.
+    /// On a replicated log `Ok` says that a majority of the voters has forgotten it, and has dropped the snapshots that they pass on; the other members follow.
     /// It waits for such a majority without a limit, but needs no leader and no room for a record. It fails with [`FoldError::StillOpen`], and
     /// all keep what they have, if a member that this one hears has the fold open for another 10 s. One that does not answer within
-    /// 10 s is passed over: if it has the fold open, that comes back, or ends with a gap. If it comes back before the call is over, that fails with
+    /// 10 s, or [has not read its snapshots](crate::log::Status::undeclared) by then, is passed over: if it has the fold open, that comes back, or ends with a gap. If it comes back before the call is over, that fails with
     /// `StillOpen` or [`FoldError::Reopened`], and some members may have dropped their snapshots.
     ///
     /// After another error, or if the future is dropped, the fold may be forgotten or not; but no opening that begins later is undone by that.
@@ -487,7 +488,9 @@ impl Log {
         if self.follower(fold).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(fold)) {
             return Err(still_open(None));
         }
-        let (last, Some(shelf)) = (self.let_go(fold), self.shelf()) else { return Ok(()) };
+        let (last, Some(shelf)) = (self.let_go(fold), self.shelf()) else {
+            return Ok(self.inner().holds_stored().await?);
+        };
         if let Some(last) = last.filter(|it| it.wanted.is_closed()) {
             _ = last.running.recv().await;
         }

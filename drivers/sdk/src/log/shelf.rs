@@ -362,6 +362,12 @@ impl Shelf {
 
     /// Waits until a majority of the voters keeps the records for this fold. False: the log has too many folds for that.
     pub async fn need(&self, name: &str) -> Result<bool, LogError> {
+        // A note stays if the opening is given up. That of a member which is cut off would undo what the others forget meanwhile.
+        if self.standing(name).await?.newest().is_some_and(Note::is_forgotten)
+            && !net_proto::planted!(ReopenedAlone)
+        {
+            self.group.call_roll().await?;
+        }
         loop {
             let standing = self.standing(name).await?;
             let (note, is_over) = standing.opening();

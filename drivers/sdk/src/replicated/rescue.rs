@@ -25,7 +25,7 @@ const SELDOM: Duration = Duration::from_secs(60);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
 
-/// A fold, the records that it lacks, and whether it is new. Then any state of another member will do: two that begin at different records stay different.
+/// A fold, the records that it lacks, and whether its copy has trimmed them. Then any state of another member will do: two that begin at different records stay different.
 type Lack<'a> = (&'a str, Range<u64>, bool);
 
 /// Asks for a snapshot, until this is dropped.
@@ -41,7 +41,7 @@ impl Rescue {
     pub fn begin(
         mesh: &Mesh,
         shelf: &Shelf,
-        (fold, positions, is_new): Lack<'_>,
+        (fold, positions, takes_any): Lack<'_>,
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
@@ -59,7 +59,7 @@ impl Rescue {
                     until = Some(rt::now() + OPENING);
                 }
                 if until <= Some(rt::now()) {
-                    if is_new && has_any(&mesh, &group, (&fold, &positions)).await {
+                    if takes_any && has_any(&mesh, &group, (&fold, &positions)).await {
                         return rt::sleep(TELLING).await;
                     }
                     drop(is_asking);
@@ -71,13 +71,13 @@ impl Rescue {
         Self { task, asking }
     }
 
-    /// For a new fold that lacks records which this copy has removed. Nobody is waited for who is away.
-    pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions, is_new): Lack<'_>) -> Self {
+    /// For a fold that is new, or was forgotten, and lacks records which this copy has removed. Nobody is waited for who is away.
+    pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions, takes_any): Lack<'_>) -> Self {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
         Self::spawn(async move {
             if round(&mesh, &group, (&fold, &positions), &lost).await.contains(&Answer::Yes)
-                || is_new && has_any(&mesh, &group, (&fold, &positions)).await
+                || takes_any && has_any(&mesh, &group, (&fold, &positions)).await
             {
                 rt::sleep(TELLING).await;
             }

@@ -548,7 +548,14 @@ impl Keeper {
                 let is_usual = wished.is_empty() && self.shelf.every.is_some();
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
                 if is_awaited || is_whole || is_usual && !is_lent {
-                    self.pass_on(name.clone(), snapshot, &done).await;
+                    if let Err(why) = self.pass_on(name.clone(), snapshot, is_whole).await {
+                        tracing::warn!(fold = %name, %why, "there is no new snapshot for others");
+                        _ = done.try_send(());
+                        // Who has asked waits for the next attempt: after a no it would go on without those records.
+                        if !net_proto::planted!(RefusalMeansNo) {
+                            return;
+                        }
+                    }
                 } else if is_usual {
                     _ = done.try_send(());
                 }
@@ -560,40 +567,39 @@ impl Keeper {
         }
     }
 
-    /// Holds a snapshot of this node's fold, if that is better. `again` gets something if it is to be offered again.
-    async fn pass_on(&mut self, name: String, snapshot: Snapshot, again: &Sender<()>) {
+    /// Holds a snapshot of this node's fold, if that is better. `Err`: the disk has refused it.
+    async fn pass_on(&mut self, name: String, snapshot: Snapshot, is_wished: bool) -> Result<(), StateError> {
         let (through, origin) = (snapshot.progress.through(), Origin::of(&snapshot));
-        let Some((bytes, list)) = encode(snapshot).await else { return };
+        let Some((bytes, list)) = encode(snapshot).await else { return Ok(()) };
+        if is_wished {
+            self.bring_back(&name).await?;
+        }
         let verdict = self.inquiries.get(&name).and_then(|it| it.verdict(origin.version));
         if verdict != Some(false) {
             self.inquiries.remove(&name);
         }
         self.shelf.programs().set_short(&name, false);
         let is_taken_back = verdict == Some(true);
-        let Some(version) = self.rank(&name, &origin, is_taken_back).await else { return };
+        let Some(version) = self.rank(&name, &origin, is_taken_back).await else { return Ok(()) };
         let Some(version) = self.rank_among_others(&name, &origin, version, is_taken_back).await else {
-            return;
+            return Ok(());
         };
         let saved = Saved { through, form: Form::Blob { version, id: list.id() }, ..Saved::empty(&name) };
         if !self.is_better(&saved) {
-            return;
+            return Ok(());
         }
         if net_proto::planted!(SnapshotGoesFirst)
             && let Some(old) = self.held(&saved.name)
         {
             self.store.remove(self.store.file(old)).await;
         }
-        match self.store.write(&saved, bytes).await {
-            Ok(()) => {
-                self.replace(saved.clone(), Some(list)).await;
-                self.origins.insert(saved.name, origin);
-            }
-            Err(why) => {
-                tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others");
-                self.discard(saved).await;
-                _ = again.try_send(());
-            }
+        if let Err(why) = self.store.write(&saved, bytes).await {
+            self.discard(saved).await;
+            return Err(why);
         }
+        self.replace(saved, Some(list)).await;
+        self.origins.insert(name, origin);
+        Ok(())
     }
 
     /// Answers the wishes for what is held, those for what the state lacks, and those of folds that wait for records themselves: else two could wait for each other.

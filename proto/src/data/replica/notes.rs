@@ -44,9 +44,9 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// By their numbers on the wire, with their words on the disk.
+    /// By their numbers on the wire, with their words on the disk. Earlier programs wrote `forgotten` behind a position.
     pub(super) const ALL: [(Self, &str); 3] =
-        [(Self::Needed, "again"), (Self::Ending, "ending"), (Self::Forgotten, "forgotten")];
+        [(Self::Needed, "again"), (Self::Ending, "ending"), (Self::Forgotten, "ended")];
 }
 
 impl Note {

@@ -384,3 +384,34 @@ pub(super) fn from_now_on(crew: &mut Crew) -> Outcome {
     })?;
     crew.equal("events: a subscriber gets none from before it began", had, vec![6])
 }
+
+/// A channel is dropped with megabytes of events that wait for slow disks, and opened again at once: while another member serves it, or none.
+pub(super) fn again(crew: &mut Crew) -> Outcome {
+    let open = |crew: &mut Crew, node: u32| {
+        let (mesh, log) = (crew.mesh(node)?, crew.log(node));
+        crew.does(node, "events: a channel opens", async move {
+            loop {
+                match mesh.channel(CHANNEL).on(&log).keep(1_000, 64 << 20).open().await {
+                    Err(ChannelError::Open { why: Why::Exists, .. }) => rt::sleep(ms(5)).await,
+                    outcome => return outcome,
+                }
+            }
+        })
+    };
+    crew.found(ALL)?;
+    let _other = crew.case([true, false]).then(|| open(crew, 2)).transpose()?;
+    let channel = open(crew, 1)?;
+    publish(crew, 1, &channel, 0..1)?;
+    VOTERS.into_iter().for_each(|node| crew.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(100))));
+    let next = crew.on(1, "events: they are published", async move {
+        let mut next = 1;
+        while next < 250 && channel.publish_bytes(CHANNEL, vec![next; 32_000]).is_ok() {
+            next += 1;
+            rt::sleep(ms(1)).await;
+        }
+        next
+    })?;
+    let channel = open(crew, 1)?;
+    publish(crew, 1, &channel, next..next + 1)?;
+    come(crew, 0..next + 1)
+}

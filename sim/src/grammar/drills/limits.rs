@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use net_proto::bus::mesh::Why;
+use net_proto::replica::plane::BACKLOG;
 use net_sdk::log::Status;
-use net_sdk::{ChannelError, FoldError};
+use net_sdk::{ChannelError, FoldError, LogError};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, OLD};
 use super::{LENT, events};
+use crate::grammar::replicas::chatter::CALLS;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 use crate::{LinkConfig, sometimes};
@@ -171,6 +173,10 @@ pub(super) fn nearest(crew: &mut Crew) -> Outcome {
         crew.appends(node, Kind::Plain, 500 << 10)?;
     }
     crew.trim(&[1])?;
+    // It goes by the round trips that it knows at that moment, and a first one may be late.
+    let (mesh, near) = (crew.mesh(SPARE)?, crew.id(5 - far));
+    let _peer = crew.does(SPARE, "error: a node is reached", async move { mesh.connect(near).await })?;
+    crew.world.run_for(WATCH)?;
     joins(crew, first, ms(12_000))
 }
 
@@ -235,7 +241,7 @@ pub(super) fn folds(crew: &mut Crew) -> Outcome {
     for node in VOTERS {
         let file = crew.files(node, SNAPSHOTS, "").pop().unwrap_or_default();
         let number = file.split('.').next().unwrap_or_default();
-        (0..253).for_each(|n| crew.folder(node, SNAPSHOTS).put(&format!("{number}.old{n}.0.forgotten"), &[]));
+        (0..253).for_each(|n| crew.folder(node, SNAPSHOTS).put(&format!("{number}.old{n}.0.ended"), &[]));
     }
     crew.open(&VOTERS)?;
     crew.compute(&[1], OLD)?;
@@ -259,4 +265,47 @@ pub(super) fn folds(crew: &mut Crew) -> Outcome {
     crew.trim(&VOTERS)?;
     crew.compute(&[3], OLD)?;
     crew.agree(&[1, 3], &[])
+}
+
+/// One to seven vote, or seven from the start; then one is exchanged, so that eight do for a moment. Each time the largest minority is away.
+pub(super) fn voters(crew: &mut Crew) -> Outcome {
+    let all = [1, 2, 3, 4, 5, 6, 7, 8];
+    let first = crew.case([1, 7]);
+    crew.open_as(&all[..first], &|log| log.replicas(first))?;
+    crew.open(&all[first..])?;
+    for voters in (first..=7).map(|count| &all[..count]).chain([&all[1..]]) {
+        crew.names(voters)?;
+        let (there, away) = voters.split_at(voters.len() / 2 + 1);
+        away.iter().for_each(|node| crew.cuts(*node, true));
+        crew.appends(there[0], Kind::Plain, 0)?;
+        if let [first, .., last] = *there {
+            crew.cuts(last, true);
+            let record = crew.record(Kind::Plain, 0);
+            let calls = [crew.begins_to_append(first, record.clone())];
+            crew.wait("durable: no record is confirmed without a majority", WATCH / 2, &calls)?;
+            crew.cuts(last, false);
+            let position = crew.succeeds("available: a record is confirmed", &calls[0])?;
+            crew.confirms(Kind::Plain, record, position)?;
+        }
+        away.iter().for_each(|node| crew.cuts(*node, false));
+    }
+    all.into_iter().try_for_each(|node| crew.has_all(node))
+}
+
+/// More of the smallest messages pass each lane than may wait for a log, so credit that leaks with each one would run out.
+pub(super) fn soak(crew: &mut Crew) -> Outcome {
+    const EACH: u64 = 500;
+    crew.open_as(&[1, 2], &|log| log.replicas(2))?;
+    crew.elects(1)?;
+    for _ in 0..crew.case([BACKLOG / 64 / EACH, 1]) {
+        let log = crew.log(2);
+        crew.world.note(2, CALLS, 4 * EACH);
+        crew.does(2, "latest: a member gets it, however often it has asked", async move {
+            for _ in 0..EACH {
+                log.latest().await?;
+            }
+            Ok::<_, LogError>(())
+        })?;
+    }
+    crew.appends(2, Kind::Plain, 0).map(drop)
 }

@@ -306,6 +306,15 @@ const ALL: &[(&str, Drill)] = &[
     ("each call that waits for notes meets learners that are no majority", sweeps::notes),
     ("a member starts again behind each of its notes", sweeps::restarts),
     ("all members of a standby tell it much at once", standby::crowded),
+    ("members open a forgotten state again that each has closed at another record", reopened::uneven),
+    ("a member that is cut off gives up the opening of a state", reopened::given_up),
+    ("a state is forgotten with which all programs have ended", reopened::killed),
+    ("the only member with a state has no room to give it for some seconds", states::no_room),
+    ("each number of voters does without its largest minority", limits::voters),
+    ("a member asks for the latest for minutes", limits::soak),
+    ("two copies of a log are recovered, and once more", remains::twice),
+    ("a backup is put over a folder that has a patch", remains::overlaid),
+    ("a channel is opened again while its last events wait", events::again),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -212,3 +212,66 @@ pub(super) fn one_knows(crew: &mut Crew) -> Outcome {
     crew.wait("one: a node that knows of a log helps to found no other", PATIENCE, &calls)?;
     only_copy_returns(crew, &calls)
 }
+
+/// Two copies of one log are recovered, each of them twice: by an order, or as they are opened.
+pub(super) fn twice(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.latest(2)?;
+    let (is_ordered, mut numbers) = (crew.case([true, false]), vec![crew.status(1)?.log]);
+    crew.kills(3);
+    for node in [1, 2] {
+        crew.cuts(2, node != 2);
+        crew.world.run_for(2 * WATCH)?;
+        for is_ordered in [is_ordered, false] {
+            if is_ordered {
+                crew.orders_recovery(node)?;
+            } else {
+                crew.closes(node)?;
+                crew.recovers(node)?;
+            }
+            let number = crew.status(node)?.log;
+            crew.holds(
+                "recovered: each recovery makes a log with another number",
+                !numbers.contains(&number),
+            )?;
+            numbers.push(number);
+        }
+        crew.kills(node);
+    }
+    Ok(())
+}
+
+/// The files of a backup are put over a folder, whose other ones stay: among them the patch for a later record. Another one gets that position.
+pub(super) fn overlaid(crew: &mut Crew) -> Outcome {
+    // In a commit of its own, which is damaged then.
+    let damaged = |crew: &mut Crew, kind: Kind| {
+        crew.world.run_for(WATCH / 2)?;
+        let position = crew.appends(1, kind, 0)?;
+        crew.world.run_for(WATCH / 2)?;
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.closes(1)?;
+        crew.damages(1, &kind.record(0))?;
+        crew.open(&[1]).map(|()| position)
+    };
+    crew.found(ALL)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    crew.copies(RECORDS, 1, DESK);
+    (0..5).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    let position = damaged(crew, Kind::Marked)?;
+    crew.finds(1, position)?;
+    crew.world.run_for(WATCH)?;
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    crew.holds("kept: a record that was mended has a patch", !crew.files(1, RECORDS, "patch").is_empty())?;
+    for file in crew.files(DESK, RECORDS, "") {
+        crew.folder(1, RECORDS).put(&file, &crew.folder(DESK, RECORDS).content(&file).unwrap_or_default());
+    }
+    crew.records.clear();
+    crew.recovers(1)?;
+    while crew.appends(1, Kind::Plain, 0)? + 1 < position {}
+    let again = damaged(crew, Kind::Novel)?;
+    crew.equal("recovered: positions are given out again", again, position)?;
+    let is_there = crew.finds(1, position)?;
+    crew.holds("same: no record of the old log takes the place of a damaged one", !is_there)
+}

@@ -1,12 +1,13 @@
 //! A state is forgotten, and mostly opened again. The note of either comes late, or while something else is under way.
 
 use net_sdk::fold::FoldError;
+use net_sdk::rt;
 
 use super::crew::{
     Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::events::{self, CHANNEL};
-use super::tally::{self, Kind, OLD, Tally};
+use super::tally::{self, Kind, LENIENT, OLD, Tally};
 use super::verify::verify;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -29,7 +30,7 @@ fn notes(crew: &mut Crew, node: u32, stage: &str) -> Outcome {
 fn forget(crew: &mut Crew) -> Outcome {
     crew.rests(1)?;
     crew.forgets(1)?;
-    notes(crew, 3, ".forgotten")?;
+    notes(crew, 3, ".ended")?;
     crew.world.run_for(WATCH / 4)?;
     crew.stops(3)
 }
@@ -92,7 +93,7 @@ pub(super) fn absent(crew: &mut Crew) -> Outcome {
     crew.folder(SPARE, SNAPSHOTS).resize(u64::MAX);
     let _openings = crew.begin_to_open(&[SPARE, 3], &|log| log)?;
     crew.world.run_for(4 * WATCH)?;
-    let notes = [SPARE, 3].map(|node| has_note(crew, node, ".forgotten"));
+    let notes = [SPARE, 3].map(|node| has_note(crew, node, ".ended"));
     crew.equal("covered: an old note gives way where a newer snapshot was offered", notes, [false; 2])
 }
 
@@ -134,7 +135,7 @@ pub(super) fn fetching(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     crew.folder(1, SNAPSHOTS).stall();
     crew.forgets(3)?;
-    crew.holds("forgotten: a member notes it while it fetches", has_note(crew, 2, ".forgotten"))
+    crew.holds("forgotten: a member notes it while it fetches", has_note(crew, 2, ".ended"))
 }
 
 /// Again and again it is dropped and forgotten at once, while records come.
@@ -167,7 +168,7 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
     }
     let is_agreed = |crew: &Crew, stage| VOTERS.iter().filter(|it| has_note(crew, **it, stage)).count() >= 2;
     crew.forgets(1)?;
-    crew.holds("forgotten: a majority has noted it", is_agreed(crew, ".forgotten"))?;
+    crew.holds("forgotten: a majority has noted it", is_agreed(crew, ".ended"))?;
     let node = crew.case([1, 2]);
     let _state = crew.does(node, "state: it opens", tally::open(crew.log(node), OLD))?;
     crew.holds("covered: a state opens only when a majority knows of it", is_agreed(crew, ".again"))
@@ -192,7 +193,7 @@ pub(super) fn lagging(crew: &mut Crew) -> Outcome {
     crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(200)));
     let call = crew.has_begun(3, tally::forget(crew.log(3)))?;
     if !is_cut_first {
-        notes(crew, 3, ".forgotten")?;
+        notes(crew, 3, ".ended")?;
         crew.cuts(3, true);
     }
     crew.wait("forgotten: it takes a majority", 3 * WATCH, &[call])?;
@@ -324,4 +325,64 @@ pub(super) fn unheard(crew: &mut Crew) -> Outcome {
     crew.cuts(3, false);
     crew.succeeds("forgotten: a state is", &call)?;
     crew.shows(1, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())
+}
+
+/// Each member has closed it at another record, and all have removed the next ones since.
+pub(super) fn uneven(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, LENIENT)?;
+    for node in VOTERS {
+        crew.appends(node, Kind::Plain, 0)?;
+        crew.account(node)?;
+        crew.rests(node)?;
+    }
+    crew.forgets(1)?;
+    crew.trim(&VOTERS)?;
+    // They still have the records in memory.
+    VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
+    crew.open(&VOTERS)?;
+    let at_once = crew.case([3, 1]);
+    VOTERS.chunks(at_once).try_for_each(|nodes| crew.compute(nodes, LENIENT))?;
+    let first = crew.account(1)?;
+    for node in [2, 3] {
+        let other = crew.account(node)?;
+        crew.equal("state: all have done without the same records", &other, &first)?;
+    }
+    Ok(())
+}
+
+/// Member 3 is cut off, and tries to open it again. It gives up, and the others forget it once more; or it waits.
+pub(super) fn given_up(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[3], OLD)?;
+    crew.rests(3)?;
+    crew.forgets(1)?;
+    notes(crew, 3, ".ended")?;
+    crew.cuts(3, true);
+    let limit = crew.case([WATCH, PATIENCE]);
+    let opening = tally::open(crew.log(3), OLD);
+    let opening = crew.has_begun(3, async move { rt::timeout(limit, opening).await.ok() })?;
+    crew.world.run_for(2 * WATCH)?;
+    crew.forgets(1)?;
+    crew.cuts(3, false);
+    let opened = crew.ends("state: its opening ends", &opening)?;
+    let is_open = matches!(opened, Some(Ok(_)));
+    crew.equal("state: it opens if it waits for a majority", is_open, limit == PATIENCE)?;
+    crew.world.run_for(2 * WATCH)?;
+    crew.shows(1, "forgotten: only an opening that goes on undoes it", ms(0), &|it| {
+        it.folds.is_empty() != is_open
+    })?;
+    crew.trim(&VOTERS)
+}
+
+/// The programs of all members have ended with it open.
+pub(super) fn killed(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.floods(1)?;
+    crew.world.run_for(WATCH)?;
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    crew.open(&VOTERS)?;
+    crew.forgets(1)?;
+    crew.trim(&VOTERS)
 }

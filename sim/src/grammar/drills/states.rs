@@ -6,6 +6,7 @@ use net_sdk::fold::{self, FoldError};
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 
 /// Each passes over the records of the other, also on a member that has only held its snapshots.
 pub(super) fn families(crew: &mut Crew) -> Outcome {
@@ -211,4 +212,28 @@ pub(super) fn only_heard_of(crew: &mut Crew) -> Outcome {
     let have = VOTERS.map(|node| crew.place(node, b"a record: Marked").is_some());
     crew.folder(3, SNAPSHOTS).go_on();
     crew.equal("covered: no voter removes a record that is in no snapshot", have, [true; 3])
+}
+
+/// Only an archive has the first records. For some seconds it has no room for the snapshot that a voter asks of it.
+pub(super) fn no_room(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.keep = ALL;
+    crew.open(&[SPARE])?;
+    crew.keep = KEEP;
+    crew.trim(&VOTERS)?;
+    crew.stops(1)?;
+    crew.open(&[1])?;
+    crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Full);
+    let program = crew.case([OLD, LENIENT]);
+    let mut calls = Vec::new();
+    for node in [SPARE, 1] {
+        calls.push(crew.has_begun(node, tally::open(crew.log(node), program))?);
+        crew.world.run_for(2 * WATCH)?;
+    }
+    crew.folder(SPARE, SNAPSHOTS).mend(0);
+    for (node, call) in [SPARE, 1].into_iter().zip(&calls) {
+        let state = crew.succeeds("state: it opens when another member has room to give it", call)?;
+        crew.states.insert(node, state);
+    }
+    crew.agree(&[SPARE, 1], &[])
 }

@@ -188,8 +188,9 @@ pub(super) fn one_disk(crew: &mut Crew) -> Outcome {
     crew.open(&[2, 3])?;
     crew.compute(&[1], OLD)?;
     crew.kills(1);
-    crew.compute(&[2], OLD)?;
-    crew.agree(&[2], &[])
+    // One of them has it, and the other one may have trimmed further.
+    crew.compute(&[2, 3], OLD)?;
+    crew.agree(&[2, 3], &[])
 }
 
 /// It takes minutes to come from a learner, and never does from a voter whose disk hangs. The log needs the voter that is behind meanwhile.

@@ -41,7 +41,20 @@ impl Keeper {
         Ok(())
     }
 
+    /// For a fold that was forgotten, and is being opened again: its snapshot counts before the opening is over, as that of a new fold does.
+    pub(super) async fn bring_back(&mut self, name: &str) -> Result<(), StateError> {
+        let forgotten = self.notes.get(name).filter(|note| note.is_forgotten());
+        match forgotten.filter(|_| self.shelf.is_open(name) && !net_proto::planted!(ForgottenGivesNone)) {
+            Some(note) => self.take_note(name, note.needed()).await,
+            None => Ok(()),
+        }
+    }
+
     fn let_go(&mut self, name: &str) {
+        // The program may have ended with it open.
+        if !net_proto::planted!(HoldOutlasts) {
+            self.shelf.release(name);
+        }
         self.replaced.extend(self.held.remove(name).map(|(saved, _)| saved));
         self.lists.remove(name);
         self.origins.remove(name);

@@ -1,5 +1,6 @@
 //! Folds that wait for a snapshot: they get the one that is held, wait for one that is fetched or made, or hear that there is none.
 
+use std::cmp::Reverse;
 use std::mem;
 use std::ops::Range;
 use std::time::Duration;
@@ -30,22 +31,31 @@ impl Load {
         Self { name, lacks, answer, rescue: None }
     }
 
-    /// Where its copy begins, if the fold is new, and has come after that has trimmed.
-    const fn begins(&self) -> Option<u64> {
-        if let Some((Range { start: 1, end }, Gone::Expired)) = self.lacks { Some(end) } else { None }
+    /// How far behind the fold is, if it has come after its copy has trimmed: as it is new, or was forgotten meanwhile.
+    fn lateness(&self) -> Option<Lateness> {
+        let (positions, why) = self.lacks.as_ref()?;
+        let counts = positions.start == 1 || !net_proto::planted!(OldStatesPart);
+        (*why == Gone::Expired && counts).then(|| lateness(positions))
     }
 
-    /// Whether that member may be waiting for this one, too. Of two new folds the one with more records goes on, and the other one waits.
+    /// Whether that member may be waiting for this one, too. Of two late folds the one that is less so goes on, and the other one waits.
     pub fn refuses(&self, wish: &Wish) -> bool {
-        self.lacks.is_some()
-            && !self.begins().is_some_and(|own| wish.positions.start == 1 && own < wish.positions.end)
+        self.lacks.is_some() && !self.lateness().is_some_and(|own| own < lateness(&wish.positions))
     }
 }
 
+/// Where a copy begins, and then how far a state had come before. Any order will do in which all members agree.
+type Lateness = (u64, Reverse<u64>);
+
+const fn lateness(lacks: &Range<u64>) -> Lateness {
+    (lacks.end, Reverse(lacks.start))
+}
+
 impl Keeper {
-    /// A new fold asks all again if one with more records asks: that may have been opened since its member said no.
+    /// A late fold asks all again if one with more records asks: that may have been opened since its member said no.
     pub(super) fn yield_to(&mut self, wish: &Wish) {
-        let has_less = |load: &&mut Load| load.name == wish.name && load.begins() > Some(wish.positions.end);
+        let has_less =
+            |load: &&mut Load| load.name == wish.name && load.lateness() > Some(lateness(&wish.positions));
         if wish.takes_any() {
             self.loads.iter_mut().filter(has_less).for_each(|load| load.rescue = None);
         }
@@ -106,20 +116,20 @@ impl Keeper {
         let is_open = self.group.is_open_elsewhere(name);
         let is_known = members.len() > 1 && folds.contains(&load.name);
         // Events need no records from before their name.
-        let is_late = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
-        let is_new = load.begins().is_some();
+        let is_needed = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
+        let takes_any = load.lateness().is_some();
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
-                if why == Gone::Damaged && (is_open || is_known) || is_late && is_known =>
+                if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>
             {
                 let (fold, tells) = (load.name.clone(), self.tells.clone());
                 let in_vain = move || _ = tells.try_send(News::InVain(fold));
                 let last = self.in_vain.get(name).copied();
                 load.rescue =
-                    Some(Rescue::begin(&self.mesh, &self.shelf, (name, positions, is_new), last, in_vain));
+                    Some(Rescue::begin(&self.mesh, &self.shelf, (name, positions, takes_any), last, in_vain));
             }
-            Some((positions, _)) if is_late && (is_open || is_new && members.len() > 1) => {
-                load.rescue = Some(Rescue::once(&self.mesh, &self.shelf, (name, positions, is_new)));
+            Some((positions, _)) if is_needed && (is_open || takes_any && members.len() > 1) => {
+                load.rescue = Some(Rescue::once(&self.mesh, &self.shelf, (name, positions, takes_any)));
             }
             _ => {}
         }

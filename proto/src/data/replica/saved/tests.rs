@@ -357,3 +357,9 @@ fn a_member_that_misses_one_snapshot_after_the_other_is_waited_for_until_it_has_
     all.hear(NODES[1], [blob(2, 1)].into(), 0);
     assert!(misses.waiting(&all).is_empty());
 }
+
+#[test]
+fn the_position_in_an_earlier_programs_note_is_not_taken_for_a_generation() {
+    assert_eq!(Note::in_file("0000002a.count.a.forgotten"), None);
+    assert_eq!(Saved::in_file("0000002a.count.a.forgotten"), None);
+}
