@@ -66,13 +66,19 @@ fn wishes_that_were_given_up_undo_nothing_and_a_busy_leader_stays() {
     }
 }
 
+/// Which seed meets a moment changes with any timing, so it lives these until one meets all.
+fn live_until(seeds: impl Iterator<Item = u64>, moments: &[&str]) {
+    let meets_all = |seed| {
+        live(&Plan::quiet("replicas", seed, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
+        let reached = marks::take().marks;
+        moments.iter().all(|mark| reached.get(*mark).is_some_and(|(hits, _)| *hits > 0))
+    };
+    assert!(seeds.take(16).any(meets_all), "never reached in one run: {moments:?}");
+}
+
 #[test]
 fn a_member_that_closes_its_log_does_not_refuse_a_record_that_it_has_passed_on() {
-    live(&Plan::quiet("replicas", 141, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
-    let reached = marks::take().marks;
-    assert!(
-        reached.get("a call has failed, and its record is in the log").is_some_and(|(hits, _)| *hits > 0)
-    );
+    live_until((141..).step_by(100), &["a call has failed, and its record is in the log"]);
 }
 
 #[test]
@@ -125,19 +131,13 @@ at 1s on mark "a member, called 0, hands out the jobs" 1 disk 0 slow 300ms for 9
     }
 }
 
-/// Which of these seeds meets both moments changes with any timing, so it goes on until one does.
 #[test]
 fn a_lender_that_was_away_can_serve_alone() {
     let moments = [
         "a member that was away serves alone",
         "a poll waits for what its bus has flushed at another member",
     ];
-    let meets_both = |seed| {
-        live(&Plan::quiet("replicas", seed, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
-        let reached = marks::take().marks;
-        moments.into_iter().all(|mark| reached.get(mark).is_some_and(|(hits, _)| *hits > 0))
-    };
-    assert!((168..).step_by(400).take(16).any(meets_both), "never reached in one run: {moments:?}");
+    live_until((168..).step_by(400), &moments);
 }
 
 #[test]
