@@ -119,6 +119,12 @@ pub(crate) struct Follower {
     pub state: Arc<dyn Any + Send + Sync>,
 }
 
+impl Follower {
+    fn is_open(&self) -> bool {
+        !self.wanted.is_closed() && !self.running.is_closed()
+    }
+}
+
 /// A replicated log that this does not keep open.
 #[derive(Clone, Debug)]
 pub(crate) struct WeakLog {
@@ -265,7 +271,7 @@ impl Log {
     /// Who computes the state of this name, if somebody wants it.
     pub(crate) fn follower(&self, name: &str) -> Option<Follower> {
         let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
-        followers.get(name).filter(|it| !it.wanted.is_closed() && !it.running.is_closed()).cloned()
+        followers.get(name).filter(|it| it.is_open()).cloned()
     }
 
     /// Keeps the records from this position on for a fold, unless that was forgotten since it was opened.
@@ -275,12 +281,16 @@ impl Log {
         self.inner.hold(&shelf::mark(fold), from.filter(|_| !is_forgotten));
     }
 
-    /// It is forgotten. Who has computed it last, and may still be writing a snapshot.
-    pub(crate) fn let_go(&self, fold: &str) -> Option<Follower> {
+    /// It is forgotten. Who has computed it last, and may still be writing a snapshot. `Err`: it is open, and keeps its records.
+    pub(crate) fn let_go(&self, fold: &str) -> Result<Option<Follower>, ()> {
+        // One lock for the look and the change: another thread may open it at any moment.
         let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        if followers.get(fold).is_some_and(Follower::is_open) {
+            return Err(());
+        }
         followers.get_mut(fold).into_iter().for_each(|it| it.is_forgotten = true);
         self.inner.hold(&shelf::mark(fold), None);
-        followers.get(fold).cloned()
+        Ok(followers.get(fold).cloned())
     }
 
     /// Notes which records a fold appends. `Err`: the name of an open one that appends others in the same family.

@@ -3,6 +3,10 @@
 use std::future::poll_fn;
 use std::ops::Range;
 use std::path::Path;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Barrier};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use crate::common::{fresh, soon};
@@ -34,6 +38,7 @@ on_every_runtime! {
     what_the_log_lost_is_told
     a_full_log_keeps_what_somebody_needs
     a_copy_goes_on_by_itself
+    a_state_that_opens_while_it_is_forgotten_keeps_its_records
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -622,6 +627,32 @@ async fn a_copy_goes_on_by_itself(on: &str) -> Result<()> {
     soon("close", log.close()).await;
     for folder in [folder, copy] {
         std::fs::remove_dir_all(folder).unwrap();
+    }
+    Ok(())
+}
+
+/// A call that forgets it comes before the opening, or is refused. No order of the two threads leaves it open without its records.
+async fn a_state_that_opens_while_it_is_forgotten_keeps_its_records(_: &str) -> Result<()> {
+    for _ in 0..300 {
+        let log = soon("open", Log::memory().keep(16 << 10).open()).await?;
+        let (begins, is_over) = (Arc::new(Barrier::new(2)), Arc::new(AtomicBool::new(false)));
+        let shared = (log.clone(), begins.clone(), is_over.clone());
+        let forgets = std::thread::spawn(move || {
+            let (log, begins, is_over) = shared;
+            begins.wait();
+            while !is_over.load(Ordering::Relaxed) {
+                _ = pin!(log.forget_fold(Sum::NAME)).poll(&mut Context::from_waker(Waker::noop()));
+            }
+        });
+        begins.wait();
+        let sum = soon("fold", log.fold::<Sum>()).await;
+        is_over.store(true, Ordering::Relaxed);
+        forgets.join().unwrap();
+        let sum = sum?;
+        for _ in 0..20 {
+            drop(log.append([0xff; 4_000])?);
+        }
+        soon("all records", sum.through(log.last())).await?;
     }
     Ok(())
 }

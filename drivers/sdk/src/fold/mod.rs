@@ -485,10 +485,11 @@ impl Log {
     /// The same for a fold that the caller knows by another name.
     pub(crate) async fn forget(&self, fold: &str, name: &str) -> Result<(), FoldError> {
         let still_open = |member| FoldError::StillOpen { name: name.into(), member };
-        if self.follower(fold).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(fold)) {
+        if self.shelf().is_some_and(|shelf| shelf.has_handle(fold)) {
             return Err(still_open(None));
         }
-        let (last, Some(shelf)) = (self.let_go(fold), self.shelf()) else {
+        let last = self.let_go(fold).map_err(|()| still_open(None))?;
+        let Some(shelf) = self.shelf() else {
             return Ok(self.inner().holds_stored().await?);
         };
         if let Some(last) = last.filter(|it| it.wanted.is_closed()) {
