@@ -275,6 +275,7 @@ bugs! {
     OldStatesPart: "members that open a forgotten fold again each go on from where they had closed it",
     ForgottenGivesNone: "a member that computes a forgotten fold again tells others that it has no state",
     RefusalMeansNo: "a member whose disk refuses a snapshot once tells others that it has no state",
+    LagMeansNo: "a member that catches up tells others that it has no state",
     HoldOutlasts: "a member whose program has ended with a fold open keeps records for it, though it is forgotten",
     ReopenedAlone: "an opening that is given up at a member which is cut off undoes a later forgetting",
     ForgottenAlone: "`forget_fold` ends before another member has noted it",

@@ -142,8 +142,19 @@ pub(crate) struct Wish {
     pub positions: Range<u64>,
     /// What the state that asks lacks already.
     pub lost: Losses,
-    /// Gets something as soon as this copy holds one, and is closed if the state here cannot give it.
-    pub granted: Sender<()>,
+    /// To close it says [`Made::No`].
+    pub answer: Sender<Made>,
+}
+
+/// What becomes of a [`Wish`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Made {
+    /// This copy holds such a snapshot.
+    Yes,
+    /// Its state could give one, but the copy has not come so far, or the disk has refused it.
+    NotNow,
+    /// No state here can. Who has asked may go on without those records.
+    No,
 }
 
 impl Wish {
@@ -270,7 +281,7 @@ impl Shelf {
     /// Those for which somebody still waits, of folds that are still open.
     pub fn wishes(&self) -> MutexGuard<'_, Vec<Wish>> {
         let mut wishes = self.wishes.lock().unwrap_or_else(PoisonError::into_inner);
-        wishes.retain(|wish| !wish.granted.is_closed() && self.is_open(&wish.name));
+        wishes.retain(|wish| !wish.answer.is_closed() && self.is_open(&wish.name));
         wishes
     }
 
@@ -362,15 +373,17 @@ impl Shelf {
 
     /// Waits until a majority of the voters keeps the records for this fold. False: the log has too many folds for that.
     pub async fn need(&self, name: &str) -> Result<bool, LogError> {
-        // A note stays if the opening is given up. That of a member which is cut off would undo what the others forget meanwhile.
-        if self.standing(name).await?.newest().is_some_and(Note::is_forgotten)
-            && !net_proto::planted!(ReopenedAlone)
-        {
-            self.group.call_roll().await?;
-        }
+        let mut cleared = None;
         loop {
             let standing = self.standing(name).await?;
             let (note, is_over) = standing.opening();
+            // A note stays if the opening is given up. That of a member which is cut off would undo what the others forget meanwhile.
+            let begins_generation = standing.newest().is_some_and(|newest| newest != note);
+            if begins_generation && cleared != Some(note) && !net_proto::planted!(ReopenedAlone) {
+                self.group.reach_majority().await?;
+                cleared = Some(note);
+                continue;
+            }
             // The others may be a majority while this disk hangs.
             let refused = self.note(name, note);
             if is_over {
@@ -466,11 +479,15 @@ impl Shelf {
         is_done.recv().await.map_or(Ok(()), Err)
     }
 
-    /// See [`Wish`]. Whether the copy holds such a snapshot.
-    pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses) -> bool {
+    /// See [`Wish`].
+    pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses) -> Made {
         // A no does not wait for the disk.
-        (self.is_open(name) || self.is_whole(name))
-            && self.affirms(|granted| Ask::Make(Wish { name: name.into(), positions, lost, granted })).await
+        if !self.is_open(name) && !self.is_whole(name) {
+            return Made::No;
+        }
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::Make(Wish { name: name.into(), positions, lost, answer }));
+        answered.recv().await.unwrap_or(Made::No)
     }
 
     /// Has a fold of this node make a snapshot with all records that the copy has removed, unless there is one. A fold that is new may have
@@ -481,7 +498,7 @@ impl Shelf {
             return true;
         }
         let is_short = || self.losses(name).exceeds(&Losses::default(), gone + 1);
-        self.make(name, 1..gone + 1, Losses::default()).await || is_short()
+        self.make(name, 1..gone + 1, Losses::default()).await == Made::Yes || is_short()
     }
 
     /// Whether this copy and a majority of the voters could compute the fold from their disks.

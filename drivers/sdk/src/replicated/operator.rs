@@ -20,7 +20,7 @@ use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::Ask;
+use crate::log::shelf::{Ask, Made};
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -143,7 +143,7 @@ impl RemoteLog {
     }
 
     /// Has that node pass on a snapshot of this fold with records at these positions, for a state that has `lost` others. It refuses if its
-    /// state cannot give one.
+    /// state cannot give one; with [`Self::STALLED`] if it may later.
     pub(super) fn make_snapshot(&self, fold: &str, positions: &Range<u64>, lost: &Losses) -> Call<Status> {
         self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone()))
     }
@@ -336,11 +336,14 @@ async fn obey(log: ReplicatedLog, by: EntityId, order: Order) -> Result<Answer, 
                 return Err(Refused::new("this node passes on no state of that version"));
             }
         }
-        Order::Snapshot(fold, positions, lost) => {
-            if !shelf.make(&fold, positions, lost).await {
-                return Err(Refused::new("no state that is open on this node has that record"));
+        Order::Snapshot(fold, positions, lost) => match shelf.make(&fold, positions, lost).await {
+            Made::Yes => {}
+            Made::NotNow => {
+                let why = "this node lags, or its disk has refused the snapshot: ask again";
+                return Err(Refused::with_status(RemoteLog::STALLED, why));
             }
-        }
+            Made::No => return Err(Refused::new("no state that is open on this node has that record")),
+        },
     }
     Ok(Answer::Status(log.status().into()))
 }

@@ -10,17 +10,21 @@ use net_proto::identity::EntityId;
 use net_proto::replica::Status;
 use net_shell::log::Group;
 
+use super::RemoteLog;
+use crate::call::Cause;
 use crate::log::losses::Losses;
 use crate::log::shelf::Shelf;
-use crate::{Mesh, rt};
+use crate::{CallError, Mesh, rt};
 
-/// So long a member that is heard has to make a snapshot.
+/// So long a member that is heard has to make a snapshot, and to become able to.
 const MAKING: Duration = Duration::from_secs(120);
 /// So long after the first no, and after a voter has come back, all are asked again: a program opens its states behind their log.
 const OPENING: Duration = Duration::from_secs(3);
 /// Between two such rounds.
 const AGAIN: Duration = Duration::from_secs(1);
-/// And at most, between those that do not end.
+/// And at most, between the orders to a member that cannot give a snapshot now;
+const SOON: Duration = Duration::from_secs(8);
+/// and between the rounds that do not end.
 const SELDOM: Duration = Duration::from_secs(60);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
@@ -49,9 +53,10 @@ impl Rescue {
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
             tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
+            let (wished, patience) = ((fold.as_str(), &positions), rt::now() + MAKING);
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
-                let answers = round(&mesh, &group, (&fold, &positions), &lost).await;
+                let answers = round(&mesh, &group, wished, &lost, patience).await;
                 if answers.contains(&Answer::Yes) {
                     return rt::sleep(TELLING).await;
                 }
@@ -59,7 +64,7 @@ impl Rescue {
                     until = Some(rt::now() + OPENING);
                 }
                 if until <= Some(rt::now()) {
-                    if takes_any && has_any(&mesh, &group, (&fold, &positions)).await {
+                    if takes_any && has_any(&mesh, &group, wished, patience).await {
                         return rt::sleep(TELLING).await;
                     }
                     drop(is_asking);
@@ -76,8 +81,9 @@ impl Rescue {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
         Self::spawn(async move {
-            if round(&mesh, &group, (&fold, &positions), &lost).await.contains(&Answer::Yes)
-                || takes_any && has_any(&mesh, &group, (&fold, &positions)).await
+            let (wished, patience) = ((fold.as_str(), &positions), rt::now() + MAKING);
+            if round(&mesh, &group, wished, &lost, patience).await.contains(&Answer::Yes)
+                || takes_any && has_any(&mesh, &group, wished, patience).await
             {
                 rt::sleep(TELLING).await;
             }
@@ -92,7 +98,7 @@ impl Rescue {
             loop {
                 let is_open_elsewhere = group.is_open_elsewhere(&fold);
                 if is_open_elsewhere {
-                    round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
+                    round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default(), rt::now()).await;
                 }
                 _ = rt::timeout(MAKING, shelf.cover_gone(&fold)).await;
                 // Whoever opens it next waits for this.
@@ -124,17 +130,24 @@ impl Drop for Rescue {
     }
 }
 
-async fn round(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>), lost: &Losses) -> Vec<Answer> {
+/// Until the time of its `patience`, a member is asked again that cannot give a snapshot now.
+async fn round(
+    mesh: &Mesh,
+    group: &Group,
+    wished: (&str, &Range<u64>),
+    lost: &Losses,
+    patience: rt::Instant,
+) -> Vec<Answer> {
     let mut asked = Vec::new();
     for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
-        asked.push(ask(mesh, group, (member.node, member.votes), wished, lost));
+        asked.push(ask(mesh, group, (member.node, member.votes), wished, lost, patience));
     }
     join_all(asked).await
 }
 
 /// Whether a member gives a snapshot that goes so far, even without these records.
-async fn has_any(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>)) -> bool {
-    round(mesh, group, wished, &Losses::only(wished.1.clone())).await.contains(&Answer::Yes)
+async fn has_any(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>), patience: rt::Instant) -> bool {
+    round(mesh, group, wished, &Losses::only(wished.1.clone()), patience).await.contains(&Answer::Yes)
 }
 
 /// Whether a member holds such a snapshot.
@@ -152,10 +165,18 @@ async fn ask(
     (member, votes): (EntityId, bool),
     (fold, positions): (&str, &Range<u64>),
     lost: &Losses,
+    patience: rt::Instant,
 ) -> Answer {
     let asked = async {
-        let log = mesh.connect(member).await.ok()?.log(&group.name());
-        log.make_snapshot(fold, positions, lost).within(MAKING).await.ok()
+        let (log, mut pause) = (mesh.connect(member).await.ok()?.log(&group.name()), AGAIN);
+        let may_pass = |why: &CallError| matches!(why.cause(), Cause::Refused(RemoteLog::STALLED, _));
+        loop {
+            match log.make_snapshot(fold, positions, lost).within(MAKING).await {
+                Err(why) if may_pass(&why) && rt::now() < patience => rt::sleep(pause).await,
+                answer => return answer.ok(),
+            }
+            pause = SOON.min(pause * 2);
+        }
     };
     let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
     match rt::first(group.until(is_silent), Box::pin(asked)).await {

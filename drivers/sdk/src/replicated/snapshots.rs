@@ -18,7 +18,7 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
-use net_proto::replica::{Form, Keeping, Note, Offers, Saved};
+use net_proto::replica::{Form, Keeping, Note, Offers, Saved, Stall};
 use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
@@ -30,7 +30,7 @@ use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Shelf, Unnoted, Wish};
+use crate::log::shelf::{Ask, Made, Shelf, Unnoted, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
 use loads::Load;
@@ -493,12 +493,10 @@ impl Keeper {
             Ask::Load(name, lacks, answer) => self.loads.push(Load::new(name, lacks, answer)),
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
                 self.yield_to(&wish);
-                if wish.through() <= self.group.status().committed {
-                    let name = wish.name.clone();
-                    self.shelf.wishes().push(wish);
-                    self.grant();
-                    self.call_again(&name);
-                }
+                let name = wish.name.clone();
+                self.shelf.wishes().push(wish);
+                self.grant();
+                self.call_again(&name);
             }
             Ask::Make(..) => {}
             Ask::Compare(name) => drop(rt::spawn(after_update(self.mesh.clone(), self.group.clone(), name))),
@@ -547,21 +545,21 @@ impl Keeper {
                 // One that is short may take the place of that of a member which has the record.
                 let is_usual = wished.is_empty() && self.shelf.every.is_some();
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
+                let mut is_refused = false;
                 if is_awaited || is_whole || is_usual && !is_lent {
                     if let Err(why) = self.pass_on(name.clone(), snapshot, is_whole).await {
                         tracing::warn!(fold = %name, %why, "there is no new snapshot for others");
                         _ = done.try_send(());
-                        // Who has asked waits for the next attempt: after a no it would go on without those records.
-                        if !net_proto::planted!(RefusalMeansNo) {
-                            return;
-                        }
+                        is_refused = !net_proto::planted!(RefusalMeansNo);
                     }
                 } else if is_usual {
                     _ = done.try_send(());
                 }
                 self.grant();
-                // The next one would do no better.
-                self.shelf.wishes().retain(|wish| wish.name != name || wish.through() > progress.through());
+                // The next one would do no better, unless the disk takes that.
+                for wish in self.shelf.wishes().extract_if(.., |wish| is_reached(&&*wish)) {
+                    _ = wish.answer.try_send(if is_refused { Made::NotNow } else { Made::No });
+                }
                 self.call_again(&name);
             }
         }
@@ -602,15 +600,25 @@ impl Keeper {
         Ok(())
     }
 
-    /// Answers the wishes for what is held, those for what the state lacks, and those of folds that wait for records themselves: else two could wait for each other.
+    /// Answers the wishes for which no snapshot is to be made now. A fold that waits for records itself says no, and so does a copy: else two
+    /// could wait for each other.
     fn grant(&self) {
+        if self.shelf.wishes().is_empty() {
+            return;
+        }
+        let reached = self.group.log().map_or(0, |log| log.reached());
+        let is_waiting = matches!(self.group.status().stall(), Some(Stall::Starved | Stall::Joining));
         self.shelf.wishes().retain(|wish| {
-            let is_held = self.held(&wish.name).is_some_and(|held| held.covers() >= wish.through());
-            if is_held {
-                _ = wish.granted.try_send(());
-            }
             let waits = |load: &Load| load.name == wish.name && load.refuses(wish);
-            !is_held && wish.is_met(&self.shelf.losses(&wish.name)) && !self.loads.iter().any(waits)
+            let answer = match self.held(&wish.name) {
+                Some(held) if held.covers() >= wish.through() => Made::Yes,
+                _ if !wish.is_met(&self.shelf.losses(&wish.name)) || self.loads.iter().any(waits) => Made::No,
+                _ if wish.through() <= reached => return true,
+                _ if is_waiting || net_proto::planted!(LagMeansNo) => Made::No,
+                _ => Made::NotNow,
+            };
+            _ = wish.answer.try_send(answer);
+            false
         });
     }
 

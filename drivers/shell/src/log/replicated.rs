@@ -479,12 +479,21 @@ impl Group {
     /// Waits until a majority of the voters has said which notes they hold, after this call began. Fails when the log has ended. Dropping the
     /// future has no effect.
     pub async fn call_roll(&self) -> Result<(), LogError> {
+        self.roll_call(|standings| standings.answered).await
+    }
+
+    /// The same, and a voter counts though it has [other voters](Standings::reached) by now.
+    pub async fn reach_majority(&self) -> Result<(), LogError> {
+        self.roll_call(|standings| standings.reached).await
+    }
+
+    async fn roll_call(&self, answered: fn(&Standings) -> u64) -> Result<(), LogError> {
         let mut question = 0;
         self.tell(|desk| {
             desk.roll_calls += 1;
             question = desk.roll_calls;
         });
-        self.when(move |_, desk| (desk.standings.answered >= question).then_some(())).await
+        self.when(move |_, desk| (answered(&desk.standings) >= question).then_some(())).await
     }
 
     /// What this copy knows of the notes about a fold. It may not have [dealt with](Self::offers_now) all that it was told.

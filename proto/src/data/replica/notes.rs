@@ -226,6 +226,8 @@ pub struct Standings {
     pub due: BTreeMap<String, Note>,
     /// A majority of the voters has said what they hold since this [question](super::Replicated::call_roll).
     pub answered: u64,
+    /// The same, and those count too that have other voters by now. That shows no more than that this copy was not cut off.
+    pub reached: u64,
 }
 
 impl Standings {

@@ -168,6 +168,8 @@ pub(super) struct Roll {
     pub knows_gap: bool,
     /// See [`Standings::answered`].
     pub answered: u64,
+    /// See [`Standings::reached`].
+    pub reached: u64,
 }
 
 /// What this copy and those that it can talk to hold.
@@ -527,8 +529,8 @@ impl Snapshots {
         let all = all.chain(self.heard.iter().map(|(node, list)| (node, &list[..])));
         let all = Vec::from_iter(all.map(|(node, list)| (node, by_name(list), open(node))));
         let has_word = self.own.is_some() && 2 * roll.witnesses.len() > roll.voters.len();
-        let Roll { hears_all, answered, .. } = *roll;
-        let mut standings = Standings { has_word, hears_all, answered, ..Standings::default() };
+        let Roll { hears_all, answered, reached, .. } = *roll;
+        let mut standings = Standings { has_word, hears_all, answered, reached, ..Standings::default() };
         for name in BTreeSet::from_iter(all.iter().flat_map(|(_, list, _)| list.keys().copied())) {
             let words = Vec::from_iter(all.iter().map(|(node, list, open)| Word {
                 node: **node,
@@ -540,8 +542,10 @@ impl Snapshots {
             }));
             let mut standing = self.standings.folds.get(name).copied().unwrap_or_default();
             standing.hear(words[0], &words[1..], roll.voters.len());
-            // Once it is forgotten, the leader may have removed what the state needs next.
-            let is_sure = roll.knows_gap || !standing.newest().is_some_and(Note::is_forgotten);
+            // Once it is forgotten, the leader may have removed what the state needs next. And the note of a member that is cut off would
+            // outlast a fold that is closed meanwhile.
+            let is_forgotten = standing.newest().is_some_and(Note::is_forgotten);
+            let is_sure = if is_forgotten { roll.knows_gap } else { has_word || planted!(ReopenedAlone) };
             let has_it = is_sure && all[0].1.get(name).is_some_and(|own| has(own, Some(&self.gap)));
             // A new fold may begin behind records that are gone, and only its snapshot says so: notes must not make its majority.
             let mut entries = all.iter().filter_map(|(_, list, _)| list.get(name));

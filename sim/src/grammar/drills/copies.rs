@@ -9,6 +9,7 @@ use super::crew::{
     ALL, Crew, DESK, KEEP, Opening, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::tally::{APART, Kind, OLD, Tally};
+use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -470,4 +471,27 @@ pub(super) fn lost_unheard(crew: &mut Crew) -> Outcome {
     crew.world.partition(&[1], &[3], false);
     crew.have_opened(&[3], &opening)?;
     crew.succeeds("asked: it votes again", &calls[0])
+}
+
+/// The order comes in the moment without a leader that each election has.
+pub(super) fn amid_election(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let (remote, log) = (crew.remote(3)?, crew.status(3)?.log);
+    let voters = [2, 3].map(|node| crew.folder(node, RECORDS));
+    voters.iter().for_each(Disk::stall);
+    crew.kills(1);
+    crew.shows(3, "shown: there is no leader", WATCH, &|it| it.leader.is_none())?;
+    let call = crew.has_begun(DESK, async move { remote.recover().await.map(drop) })?;
+    let pause = crew.case([WATCH / 16, WATCH / 4]);
+    crew.world.run_for(pause)?;
+    voters.iter().for_each(Disk::go_on);
+    let rule = "refused: a recovery while a majority elects";
+    let said = crew.ends(rule, &call)?;
+    crew.holds(rule, said.is_err_and(|why| why.to_string().contains("has a leader")))?;
+    let now = crew.status(3)?.log;
+    crew.equal("same: the log is the one from before", now, log)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.has_all(2)
 }

@@ -6,6 +6,7 @@ use net_sdk::fold::Fold;
 use net_sdk::log::Gone;
 
 use super::crew::{ALL, Crew, KEEP, Outcome, VOTERS, WATCH};
+use super::tally::Kind;
 use crate::grammar::work::ms;
 
 /// What the database shows after so many steps of [`change`]; the last leaves it as it began.
@@ -160,5 +161,8 @@ pub(super) fn lacking(crew: &mut Crew) -> Outcome {
     let log = crew.log(3);
     crew.fails(3, "state: a database comes too late", async move { NetDb::on(&log).await }, |it| {
         matches!(it, FoldError::Gap { why: Gone::Expired, .. })
-    })
+    })?;
+    // That has not closed its log: the others may need its vote.
+    crew.kills(1);
+    crew.appends(2, Kind::Plain, 0).map(drop)
 }

@@ -2,9 +2,10 @@
 
 use net_sdk::{LogError, Mesh, pred, rt};
 
-use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 use crate::sometimes;
 use crate::world::World;
 
@@ -228,4 +229,27 @@ pub(super) fn liked(crew: &mut Crew) -> Outcome {
     crew.shows(2, &format!("spread: {voters:?} vote"), WATCH, &|it| {
         it.voters().count() == 3 && it.voters().all(|voter| ids.contains(&voter))
     })
+}
+
+/// Its disk hangs or fails while its node starts, so that cannot tell whether the folder has records. The others wait as if it had.
+pub(super) fn unread_copy(crew: &mut Crew) -> Outcome {
+    let id = crew.id(SPARE);
+    crew.open_as(&[SPARE], &|log| log.voters([id]))?;
+    crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.kills(SPARE);
+    let folder = crew.folder(SPARE, RECORDS);
+    if crew.case([true, false]) {
+        folder.stall();
+    } else {
+        folder.worsen(0, &DiskFault::Errors(1_000_000));
+    }
+    crew.mesh(SPARE)?;
+    crew.world.run_for(WATCH)?;
+    let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
+    crew.wait("one: founders wait for a copy that cannot be read", 5 * WATCH, &calls)?;
+    folder.go_on();
+    folder.mend(0);
+    crew.open(&[SPARE])?;
+    crew.have_opened(&VOTERS, &calls)?;
+    crew.has_all(1)
 }

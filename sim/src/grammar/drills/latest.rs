@@ -11,7 +11,10 @@ use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::replicas::chatter::CALLS;
 use crate::grammar::work::ms;
+use crate::sometimes;
 
+/// Else that drill has missed its moment.
+pub(super) const OLD_ECHO: &str = "a leader that is replaced gets the answers to an earlier question";
 /// So many ask at each member, and each so often.
 const CALLERS: usize = 3;
 const QUESTIONS: usize = 40;
@@ -155,4 +158,30 @@ pub(super) fn wiped(crew: &mut Crew) -> Outcome {
     let calls = [crew.begins(1, async move { log.latest().await })];
     crew.wait("linearizable: a new copy makes no majority for the latest", 3 * WATCH, &calls)?;
     crew.holds("linearizable: it lacks a confirmed record", crew.log(1).last() < last)
+}
+
+/// The answers to an earlier question are on their way while the leader is replaced. They say nothing about one that comes after that.
+pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    let openings =
+        [crew.begin_to_open(&[1], &|log| log.silence(5 * WATCH))?, crew.begin_to_open(&[2, 3], &|log| log)?];
+    crew.have_opened(&VOTERS, &Vec::from_iter(openings.into_iter().flatten()))?;
+    crew.open(&[SPARE])?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    let [first, second] = crew.case([[1, SPARE], [SPARE, 1]]).map(|node| (node, crew.log(node)));
+    [2, 3].into_iter().for_each(|node| crew.world.link(node, 1).config.delay = WATCH);
+    let early = crew.has_begun(first.0, async move { first.1.latest().await })?;
+    crew.world.run_for(WATCH / 16)?;
+    crew.world.partition(&[1, SPARE], &[0, 2, 3], true);
+    let last = crew.appends(2, Kind::Plain, 0)?;
+    let calls = [crew.has_begun(second.0, async move { second.1.latest().await })?];
+    let is_waiting = early.try_recv().is_err();
+    crew.wait("linearizable: the latest takes a majority that has answered since", WATCH, &calls)?;
+    sometimes!(OLD_ECHO, is_waiting && early.try_recv().is_ok());
+    [2, 3].into_iter().for_each(|node| crew.world.link(node, 1).config.delay = ms(5));
+    crew.world.partition(&[1, SPARE], &[0, 2, 3], false);
+    let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
+    crew.equal("linearizable: the latest is what was confirmed before", latest, last)
 }

@@ -315,6 +315,13 @@ const ALL: &[(&str, Drill)] = &[
     ("two copies of a log are recovered, and once more", remains::twice),
     ("a backup is put over a folder that has a patch", remains::overlaid),
     ("a channel is opened again while its last events wait", events::again),
+    ("the only member with a state lags when it is asked for that", states::lagging),
+    ("a forgetting is given up, and then an opening behind a cut", reopened::both_given_up),
+    ("a question for the latest comes while old answers are on their way", latest::overtaken),
+    ("founders hear of a copy that cannot be read", founding::unread_copy),
+    ("a recovery is ordered amid an election", copies::amid_election),
+    ("a snapshot is fetched behind a part of a larger one", spoiled::behind_larger),
+    ("the member that hands out the jobs is behind a slow link", takeovers::lagging),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -334,6 +341,7 @@ pub(super) fn required() -> impl Iterator<Item = &'static str> {
         outdated::REPLACED,
         deposed::UNAWARE,
         founding::ONLY_NOTED,
+        latest::OLD_ECHO,
     ])
 }
 

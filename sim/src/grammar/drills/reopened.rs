@@ -351,7 +351,7 @@ pub(super) fn uneven(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-/// Member 3 is cut off, and tries to open it again. It gives up, and the others forget it once more; or it waits.
+/// Member 3 has heard that it is forgotten, and has not noticed the cut yet.
 pub(super) fn given_up(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.compute(&[3], OLD)?;
@@ -359,6 +359,26 @@ pub(super) fn given_up(crew: &mut Crew) -> Outcome {
     crew.forgets(1)?;
     notes(crew, 3, ".ended")?;
     crew.cuts(3, true);
+    opens_alone(crew)
+}
+
+/// It has only heard that it ends: that call has waited for a learner, and was given up.
+pub(super) fn both_given_up(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.open(&[SPARE])?;
+    crew.kills(SPARE);
+    crew.compute(&[1], OLD)?;
+    crew.rests(1)?;
+    let call = tally::forget(crew.log(1));
+    _ = crew.on(1, "forgotten: its call is given up", async { rt::timeout(WATCH, call).await })?;
+    notes(crew, 3, ".ending")?;
+    crew.cuts(3, true);
+    crew.world.run_for(WATCH)?;
+    opens_alone(crew)
+}
+
+/// Member 3 is cut off, and tries to open the state. It gives up, or waits; the others forget it meanwhile.
+fn opens_alone(crew: &mut Crew) -> Outcome {
     let limit = crew.case([WATCH, PATIENCE]);
     let opening = tally::open(crew.log(3), OLD);
     let opening = crew.has_begun(3, async move { rt::timeout(limit, opening).await.ok() })?;

@@ -182,3 +182,27 @@ pub(super) fn of_another_log(crew: &mut Crew) -> Outcome {
     crew.compute(&[2], OLD)?;
     crew.agree(&[2], &[])
 }
+
+/// The fetch of a larger one was broken off. What that has left is no part of the next one.
+pub(super) fn behind_larger(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.closes(3)?;
+    let log = crew.snapshots(3).pop().unwrap_or_default();
+    let part = format!("{}.tally.part", log.split('.').next().unwrap_or_default());
+    let left = crew.case([10_000, 600_000]);
+    crew.folder(3, SNAPSHOTS).put(&part, &vec![7; left]);
+    crew.trim(&[1, 2])?;
+    crew.open(&[3])?;
+    crew.world.run_for(WATCH)?;
+    crew.equal("room: a fetch goes on in what was left", crew.files(3, SNAPSHOTS, &part), Vec::new())?;
+    let [given, taken] = [1, 3].map(|node| {
+        let folder = crew.folder(node, SNAPSHOTS);
+        Vec::from_iter(crew.snapshots(node).iter().map(|file| folder.content(file).map(|it| it.len())))
+    });
+    crew.equal("same: a snapshot that is fetched has the size of its source", taken, given)?;
+    crew.compute(&[3], OLD)?;
+    crew.agree(&[3], &[])
+}

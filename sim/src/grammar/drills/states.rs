@@ -3,7 +3,7 @@
 use net_sdk::LogError;
 use net_sdk::fold::{self, FoldError};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -236,4 +236,25 @@ pub(super) fn no_room(crew: &mut Crew) -> Outcome {
         crew.states.insert(node, state);
     }
     crew.agree(&[SPARE, 1], &[])
+}
+
+/// Only archives have the first records. The one that computes the state has been away, and has not come as far as the voter that asks it has trimmed.
+pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+    crew.open(&[1, 2, 3])?;
+    crew.elects(1)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(KEEP))?;
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.folder(2, RECORDS).stall();
+    crew.trim(&[3])?;
+    crew.stops(3)?;
+    crew.open_as(&[3], &|log| log.keep(KEEP))?;
+    let program = crew.case([OLD, LENIENT]);
+    crew.compute(&[2], program)?;
+    let opening = crew.has_begun(3, tally::open(crew.log(3), program))?;
+    crew.world.run_for(2 * WATCH)?;
+    crew.folder(2, RECORDS).go_on();
+    let state = crew.succeeds("state: it opens when another member has caught up", &opening)?;
+    crew.states.insert(3, state);
+    crew.agree(&[2, 3], &[])
 }

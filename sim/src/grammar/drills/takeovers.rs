@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use net_sdk::Channel;
 use net_sdk::channel::{Job, Jobs};
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, LARGE, Outcome, RECORDS, VOTERS, WATCH};
 use super::events::{CHANNEL, MANY, open, publish};
+use super::tally::Kind;
 use crate::grammar::work::ms;
-use crate::sometimes;
+use crate::{LinkConfig, sometimes};
 
 const STEPS: usize = 6;
 /// Else the walk has missed its moment.
@@ -24,11 +25,20 @@ struct Work {
 }
 
 impl Work {
-    /// A new worker on this member gets a new job. It does the older ones that come first.
+    /// A new worker on this member gets a new job.
     fn takes(&mut self, crew: &mut Crew, node: u32, channel: &Channel) -> Outcome<(Job, Jobs)> {
-        let (new, mesh) = (self.next, crew.mesh(node)?);
+        self.publishes(crew, node, channel)?;
+        self.gets(crew, node)
+    }
+
+    fn publishes(&mut self, crew: &mut Crew, node: u32, channel: &Channel) -> Outcome {
         self.next += 1;
-        publish(crew, node, channel, new..self.next)?;
+        publish(crew, node, channel, self.next - 1..self.next)
+    }
+
+    /// A new worker on any machine gets the newest job. It does the older ones that come first.
+    fn gets(&mut self, crew: &mut Crew, node: u32) -> Outcome<(Job, Jobs)> {
+        let (new, mesh) = (self.next - 1, crew.mesh(node)?);
         let joins = async move { mesh.subscribe(CHANNEL).group("workers").await };
         let mut jobs = crew.does(node, "jobs: a worker joins", joins)?;
         loop {
@@ -162,4 +172,28 @@ pub(super) fn leap(crew: &mut Crew) -> Outcome {
         crew.world.run_for(WATCH)?;
     }
     Ok(())
+}
+
+/// Its link carries less than the log takes. A worker elsewhere gets its jobs from another member then.
+pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let (mut work, first) = (Work::default(), open(crew, 3, MANY)?);
+    work.does(crew, 3, &first)?;
+    let heir = crew.case([1, 2]);
+    let second = open(crew, heir, MANY)?;
+    let slow = LinkConfig { rate: Some(64_000), queue: 8_000, ..LinkConfig::delay(ms(5)) };
+    [1, 2].into_iter().for_each(|node| crew.world.set_links(3, node, &slow));
+    // A minute on that link.
+    (0..30).try_for_each(|_| crew.appends(1, Kind::Plain, LARGE).map(drop))?;
+    // It notices that by an event of its own.
+    let (own, number) = (first.clone(), work.next);
+    crew.does(3, "events: one is taken", async move { own.publish_bytes(CHANNEL, vec![number]) })?;
+    work.next += 1;
+    crew.world.run_for(3 * WATCH)?;
+    crew.patience = 5 * WATCH;
+    work.publishes(crew, heir, &second)?;
+    let (job, _jobs) = work.gets(crew, DESK)?;
+    work.finishes(crew, DESK, job)
 }

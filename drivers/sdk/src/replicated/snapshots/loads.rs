@@ -1,6 +1,5 @@
 //! Folds that wait for a snapshot: they get the one that is held, wait for one that is fetched or made, or hear that there is none.
 
-use std::cmp::Reverse;
 use std::mem;
 use std::ops::Range;
 use std::time::Duration;
@@ -40,15 +39,15 @@ impl Load {
 
     /// Whether that member may be waiting for this one, too. Of two late folds the one that is less so goes on, and the other one waits.
     pub fn refuses(&self, wish: &Wish) -> bool {
-        self.lacks.is_some() && !self.lateness().is_some_and(|own| own < lateness(&wish.positions))
+        self.lacks.is_some() && self.lateness().is_none_or(|own| own >= lateness(&wish.positions))
     }
 }
 
-/// Where a copy begins, and then how far a state had come before. Any order will do in which all members agree.
-type Lateness = (u64, Reverse<u64>);
+/// How many positions a state lacks, and then where its copy begins.
+type Lateness = (u64, u64);
 
 const fn lateness(lacks: &Range<u64>) -> Lateness {
-    (lacks.end, Reverse(lacks.start))
+    (lacks.end.saturating_sub(lacks.start), lacks.end)
 }
 
 impl Keeper {
@@ -157,5 +156,25 @@ impl Keeper {
         };
         let is_sure = if is_used { heard == voters && !awaits_learner() } else { 2 * heard > voters };
         offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::losses::Losses;
+
+    fn waits_for(own: Range<u64>, positions: Range<u64>) -> bool {
+        let load = Load::new("count".into(), Some((own, Gone::Expired)), async_channel::bounded(1).0);
+        let (lost, answer) = (Losses::default(), async_channel::bounded(1).0);
+        load.refuses(&Wish { name: "count".into(), positions, lost, answer })
+    }
+
+    #[test]
+    fn of_two_late_folds_the_one_goes_on_that_lacks_fewer_records() {
+        for (fewer, more) in [(1..20, 1..30), (1_000..1_030, 1..1_020), (10..20, 20..30)] {
+            assert!(!waits_for(fewer.clone(), more.clone()) && waits_for(more, fewer));
+        }
+        assert!(waits_for(1..20, 1..20), "equal ones both go on, to the same state");
     }
 }

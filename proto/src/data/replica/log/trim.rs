@@ -361,16 +361,21 @@ impl Replicated {
         let is_alike = |it: &Other| it.voters == hash || is_older(it) || planted!(OldVotersForget);
         let witnesses = Vec::from_iter(self.witnesses(replica));
         let alike = Vec::from_iter(witnesses.iter().copied().filter(|node| other(node).is_none_or(is_alike)));
-        let answer =
-            |node| other(node).filter(|_| !planted!(ForgottenFromMemory)).map_or(question, |it| it.answer);
-        let mut answers = Vec::from_iter(alike.iter().map(answer));
-        answers.sort_unstable_by(|a, b| b.cmp(a));
-        let silent = self.others.iter().filter(|(node, other)| other.is_up && !replica.hears(node));
         let has_said = |node: &EntityId| self.has_said(replica, node);
+        let answer = |node: &EntityId| {
+            other(node).filter(|_| !planted!(ForgottenFromMemory)).map_or(question, |it| it.answer)
+        };
+        let of_majority = |nodes: &[EntityId]| {
+            let mut answers = Vec::from_iter(nodes.iter().filter(|node| has_said(node)).map(answer));
+            answers.sort_unstable_by(|a, b| b.cmp(a));
+            answers.get(voters.len() / 2).copied().unwrap_or(0)
+        };
+        let silent = self.others.iter().filter(|(node, other)| other.is_up && !replica.hears(node));
         // A newer list may have more members.
         let is_all = |it: &Member| has_said(&it.node) && other(&it.node).is_none_or(|it| it.listed <= listed);
         Roll {
-            answered: answers.get(voters.len() / 2).copied().unwrap_or(0),
+            answered: of_majority(&alike),
+            reached: of_majority(voters),
             voters: voters.into(),
             witnesses,
             alike,
