@@ -566,7 +566,15 @@ impl<F: Fold> Task<F> {
             let bytes = files::checked::<F>(snapshot).await?;
             let second = slot.filter(|_| is_doubled).map(|slot| (1 - slot, bytes.clone()));
             if let Some(slot) = slot {
-                files::write(&*runtime, &folder, slot, bytes).await?;
+                if let Err(why) = files::write(&*runtime, &folder, slot, bytes).await {
+                    // The member that waits for it may else go on without records.
+                    if let Some((shelf, snapshot)) = offer.filter(|(shelf, _)| shelf.is_wished(F::NAME))
+                        && !net_proto::planted!(OwnFolderFirst)
+                    {
+                        shelf.offer(F::NAME, snapshot, false).await;
+                    }
+                    return Err(why);
+                }
                 if !fits {
                     files::remove(&*runtime, &folder, 1 - slot).await;
                 }

@@ -1,7 +1,9 @@
 //! No snapshot has a record that all voters have lost, or that some had removed before its fold was first opened.
 //! It lives on in the states that have applied it, so their members are asked for one.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_channel::Receiver;
@@ -26,11 +28,42 @@ const AGAIN: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(8);
 /// and between the rounds that do not end.
 const SELDOM: Duration = Duration::from_secs(60);
+/// A member that has not said so for this long has all its time again.
+const ANEW: Duration = Duration::from_secs(30);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
 
 /// A fold, the records that it lacks, and whether its copy has trimmed them. Then any state of another member will do: two that begin at different records stay different.
 type Lack<'a> = (&'a str, Range<u64>, bool);
+
+/// By member and fold: when it first and last said "not now", if it has said nothing else. That outlasts a [`Rescue`]: else a member that
+/// stays full would be waited for at each lost record.
+#[derive(Clone, Default)]
+pub(super) struct Patience(Arc<Mutex<Delays>>);
+
+type Delays = BTreeMap<(EntityId, String), (rt::Instant, rt::Instant)>;
+
+impl Patience {
+    fn delays(&self) -> MutexGuard<'_, Delays> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It has just said so. Whether it is asked again.
+    fn lasts(&self, member: EntityId, fold: &str) -> bool {
+        let (mut delays, now) = (self.delays(), rt::now());
+        delays.retain(|_, (_, last)| now < *last + ANEW || net_proto::planted!(AbsenceCounts));
+        let (first, last) = delays.entry((member, fold.into())).or_insert((now, now));
+        *last = now;
+        now < *first + MAKING
+    }
+
+    /// It has said something else, or is not heard.
+    fn renew(&self, member: EntityId, fold: &str) {
+        if !net_proto::planted!(AbsenceCounts) {
+            self.delays().remove(&(member, fold.into()));
+        }
+    }
+}
 
 /// Asks for a snapshot, until this is dropped.
 pub(super) struct Rescue {
@@ -46,6 +79,7 @@ impl Rescue {
         mesh: &Mesh,
         shelf: &Shelf,
         (fold, positions, takes_any): Lack<'_>,
+        patience: Patience,
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
@@ -53,7 +87,8 @@ impl Rescue {
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
             tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
-            let (wished, patience) = ((fold.as_str(), &positions), rt::now() + MAKING);
+            let patience = if net_proto::planted!(PatienceAnew) { Patience::default() } else { patience };
+            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
                 let answers = round(&mesh, &group, wished, &lost, patience).await;
@@ -77,11 +112,16 @@ impl Rescue {
     }
 
     /// For a fold that is new, or was forgotten, and lacks records which this copy has removed. Nobody is waited for who is away.
-    pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions, takes_any): Lack<'_>) -> Self {
+    pub fn once(
+        mesh: &Mesh,
+        shelf: &Shelf,
+        (fold, positions, takes_any): Lack<'_>,
+        patience: Patience,
+    ) -> Self {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
         Self::spawn(async move {
-            let (wished, patience) = ((fold.as_str(), &positions), rt::now() + MAKING);
+            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
             if round(&mesh, &group, wished, &lost, patience).await.contains(&Answer::Yes)
                 || takes_any && has_any(&mesh, &group, wished, patience).await
             {
@@ -98,7 +138,7 @@ impl Rescue {
             loop {
                 let is_open_elsewhere = group.is_open_elsewhere(&fold);
                 if is_open_elsewhere {
-                    round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default(), rt::now()).await;
+                    round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default(), None).await;
                 }
                 _ = rt::timeout(MAKING, shelf.cover_gone(&fold)).await;
                 // Whoever opens it next waits for this.
@@ -130,13 +170,13 @@ impl Drop for Rescue {
     }
 }
 
-/// Until the time of its `patience`, a member is asked again that cannot give a snapshot now.
+/// As long as its `patience` lasts, a member is asked again that cannot give a snapshot now.
 async fn round(
     mesh: &Mesh,
     group: &Group,
     wished: (&str, &Range<u64>),
     lost: &Losses,
-    patience: rt::Instant,
+    patience: Option<&Patience>,
 ) -> Vec<Answer> {
     let mut asked = Vec::new();
     for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
@@ -146,7 +186,12 @@ async fn round(
 }
 
 /// Whether a member gives a snapshot that goes so far, even without these records.
-async fn has_any(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>), patience: rt::Instant) -> bool {
+async fn has_any(
+    mesh: &Mesh,
+    group: &Group,
+    wished: (&str, &Range<u64>),
+    patience: Option<&Patience>,
+) -> bool {
     round(mesh, group, wished, &Losses::only(wished.1.clone()), patience).await.contains(&Answer::Yes)
 }
 
@@ -165,23 +210,28 @@ async fn ask(
     (member, votes): (EntityId, bool),
     (fold, positions): (&str, &Range<u64>),
     lost: &Losses,
-    patience: rt::Instant,
+    patience: Option<&Patience>,
 ) -> Answer {
     let asked = async {
         let (log, mut pause) = (mesh.connect(member).await.ok()?.log(&group.name()), AGAIN);
         let may_pass = |why: &CallError| matches!(why.cause(), Cause::Refused(RemoteLog::STALLED, _));
         loop {
             match log.make_snapshot(fold, positions, lost).within(MAKING).await {
-                Err(why) if may_pass(&why) && rt::now() < patience => rt::sleep(pause).await,
-                answer => return answer.ok(),
+                Err(why) if !may_pass(&why) => return Some(Answer::No),
+                Err(_) if patience.is_some_and(|it| it.lasts(member, fold)) => rt::sleep(pause).await,
+                Err(_) => return None,
+                Ok(_) => return Some(Answer::Yes),
             }
             pause = SOON.min(pause * 2);
         }
     };
     let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
-    match rt::first(group.until(is_silent), Box::pin(asked)).await {
+    let answer = match rt::first(group.until(is_silent), Box::pin(asked)).await {
         Ok(_) if votes => Answer::Later,
-        Err(Some(_)) => Answer::Yes,
-        Ok(_) | Err(None) => Answer::No,
-    }
+        Ok(_) => Answer::No,
+        Err(Some(answer)) => answer,
+        Err(None) => return Answer::No,
+    };
+    patience.inspect(|it| it.renew(member, fold));
+    answer
 }

@@ -24,7 +24,7 @@ use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
 use super::operator::Order;
-use super::rescue::Rescue;
+use super::rescue::{Patience, Rescue};
 use super::store::{Listed, Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
@@ -96,6 +96,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         loads: Vec::new(),
         late: BTreeMap::new(),
         in_vain: BTreeMap::new(),
+        patience: Patience::default(),
         is_refused: false,
     };
     let (group, wishes) = (group.clone(), shelf.wishes.clone());
@@ -210,6 +211,7 @@ struct Keeper {
     late: BTreeMap<String, Rescue>,
     /// By the name of the fold: when all members last said that their states lack a record.
     in_vain: BTreeMap<String, rt::Instant>,
+    patience: Patience,
     /// The disk has refused a snapshot, and no other was tried since.
     is_refused: bool,
 }

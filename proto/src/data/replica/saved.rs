@@ -21,6 +21,8 @@ pub const SNAPSHOTS: &str = "snapshots";
 pub const MAX_FOLDS: usize = 255;
 /// A member is waited for that has missed so many snapshots of a fold in a row.
 const MISSES: u8 = 4;
+/// So often the pause doubles that ends such a wait.
+const RESTS: u8 = 10;
 
 /// What a copy holds of a fold.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -430,7 +432,14 @@ impl Snapshots {
         self.compared.better.iter().map(|(node, saved)| (*node, saved))
     }
 
-    /// The same, and for each fold that lacks records up to `gone` even with those, the snapshots of older programs that have them.
+    /// Where the oldest snapshot ends that may have a successor: another member has one, or its fold is `open` on this node.
+    pub fn oldest_to_replace(&self, open: &[String]) -> Option<u64> {
+        let names = BTreeSet::from_iter(self.better().map(|(_, saved)| &saved.name).chain(open));
+        let own = self.own.iter().flatten().filter(|it| names.contains(&it.name) || planted!(IdleFoldCounts));
+        own.map(Saved::covers).filter(|through| *through > 0).min()
+    }
+
+    /// The [better](Self::better) ones, and for each fold that lacks records up to `gone` even with those, the snapshots of older programs that have them.
     /// What the `unawaited` hold may not come, and so takes the place of none.
     fn wanted(&self, gone: u64, unawaited: &[EntityId]) -> impl Iterator<Item = (EntityId, &Saved)> {
         let older = self.compared.older.iter().map(|(node, saved)| (*node, saved));
@@ -602,9 +611,19 @@ impl Snapshots {
     }
 }
 
-/// By member and fold: how far its snapshot goes, and how many better ones this copy has given up since.
+/// By member and fold: the snapshots that it has not got.
 #[derive(Debug, Default)]
-pub(super) struct Misses(BTreeMap<(EntityId, String), (u64, u8)>);
+pub(super) struct Misses(BTreeMap<(EntityId, String), Missed>);
+
+#[derive(Debug)]
+struct Missed {
+    /// How far its own one goes.
+    theirs: u64,
+    /// How many better ones this copy has given up since, and since the log last rested.
+    count: u8,
+    /// How often it was waited for until the log rested.
+    rests: u8,
+}
 
 impl Misses {
     /// These are about to take the place of what this copy holds.
@@ -616,17 +635,32 @@ impl Misses {
             for (node, list) in &all.heard {
                 let theirs = covered(Some(list), &old.name);
                 if theirs < old.covers() {
-                    let (_, count) = self.0.entry((*node, old.name.clone())).or_insert((theirs, 0));
-                    *count = count.saturating_add(1);
+                    let first = Missed { theirs, count: 0, rests: 0 };
+                    let missed = self.0.entry((*node, old.name.clone())).or_insert(first);
+                    missed.count = missed.count.saturating_add(1);
                 }
             }
         }
     }
 
+    /// No records have come for a while, so nobody is waited for any more.
+    pub fn rest(&mut self) {
+        for missed in self.0.values_mut() {
+            missed.rests = RESTS.min(missed.rests + u8::from(missed.count >= MISSES));
+            missed.count = 0;
+        }
+    }
+
+    /// How many seconds that takes. It doubles while a member gets none: records may come in bursts, with pauses that are too short for a fetch.
+    pub fn seconds_to_rest(&self) -> u64 {
+        let waiting = self.0.values().filter(|it| it.count >= MISSES && !planted!(PauseEndsWait));
+        1 << waiting.map(|it| it.rests).max().unwrap_or(0)
+    }
+
     /// Forgets those that have got one since, or are gone. Of the others, who has missed too many, and would take what is here now.
     pub fn waiting(&mut self, all: &Snapshots) -> Vec<EntityId> {
-        self.0.retain(|(node, name), (theirs, _)| {
-            all.heard.get(node).is_some_and(|list| covered(Some(list), name) == *theirs)
+        self.0.retain(|(node, name), missed| {
+            all.heard.get(node).is_some_and(|list| covered(Some(list), name) == missed.theirs)
         });
         let would_take = |node: &EntityId, name: &str| {
             let own = all.own.iter().flatten().find(|own| own.name == name && own.covers() > 0);
@@ -634,7 +668,7 @@ impl Misses {
             own.is_some_and(|own| theirs.is_none_or(|theirs| own.replaces(theirs)))
         };
         let waiting =
-            self.0.iter().filter(|((node, name), (_, count))| *count >= MISSES && would_take(node, name));
+            self.0.iter().filter(|((node, name), missed)| missed.count >= MISSES && would_take(node, name));
         waiting.map(|((node, _), _)| *node).collect()
     }
 }

@@ -17,6 +17,7 @@ mod leaders;
 mod limits;
 mod orders;
 mod outdated;
+mod patience;
 mod readers;
 mod remains;
 mod reopened;
@@ -322,6 +323,10 @@ const ALL: &[(&str, Drill)] = &[
     ("a recovery is ordered amid an election", copies::amid_election),
     ("a snapshot is fetched behind a part of a larger one", spoiled::behind_larger),
     ("the member that hands out the jobs is behind a slow link", takeovers::lagging),
+    ("records come in bursts while members are slow to fetch snapshots", patience::bursts),
+    ("a member joins a busy log that has a state which nobody computes", patience::beside_idle),
+    ("a reader stays full before several records that are lost", patience::full_reader),
+    ("the only member with a state is hindered in giving it", patience::hindered),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -116,7 +116,7 @@ impl Keeper {
         let is_known = members.len() > 1 && folds.contains(&load.name);
         // Events need no records from before their name.
         let is_needed = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
-        let takes_any = load.lateness().is_some();
+        let (takes_any, patience) = (load.lateness().is_some(), self.patience.clone());
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
                 if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>
@@ -124,11 +124,12 @@ impl Keeper {
                 let (fold, tells) = (load.name.clone(), self.tells.clone());
                 let in_vain = move || _ = tells.try_send(News::InVain(fold));
                 let last = self.in_vain.get(name).copied();
-                load.rescue =
-                    Some(Rescue::begin(&self.mesh, &self.shelf, (name, positions, takes_any), last, in_vain));
+                let lack = (name, positions, takes_any);
+                load.rescue = Some(Rescue::begin(&self.mesh, &self.shelf, lack, patience, last, in_vain));
             }
             Some((positions, _)) if is_needed && (is_open || takes_any && members.len() > 1) => {
-                load.rescue = Some(Rescue::once(&self.mesh, &self.shelf, (name, positions, takes_any)));
+                load.rescue =
+                    Some(Rescue::once(&self.mesh, &self.shelf, (name, positions, takes_any), patience));
             }
             _ => {}
         }

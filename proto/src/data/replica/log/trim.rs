@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Base, Opening, Other, Phase, REST, Replicated, Told};
+use super::{Base, Opening, Other, Phase, Replicated, Told};
 use crate::identity::EntityId;
 use crate::replica::disk::{FOLDS, folds_in};
 use crate::replica::message::Message;
@@ -98,7 +98,7 @@ impl Trimming {
     /// If no records come, the next snapshot is the last one: nobody can miss it.
     pub fn rest(&mut self, now: Instant) {
         if self.rests.take_if(|(_, due)| *due <= now).is_some() {
-            self.misses = Misses::default();
+            self.misses.rest();
         }
     }
 
@@ -488,7 +488,8 @@ impl Replicated {
         let is_missed =
             waiting.iter().any(|node| self.others.get(node).is_some_and(|it| can_fetch(node, it.room)));
         let applied = self.disk.summary.applied;
-        let rests = trimming.rests.filter(|(last, _)| *last == applied).unwrap_or((applied, now + REST));
+        let pause = Duration::from_secs(trimming.misses.seconds_to_rest());
+        let rests = trimming.rests.filter(|(last, _)| *last == applied).unwrap_or((applied, now + pause));
         trimming.rests = (!waiting.is_empty()).then_some(rests);
         // It may have to trim before anything can be committed, and that takes newer snapshots.
         let is_full = |node: &EntityId| {
@@ -497,18 +498,18 @@ impl Replicated {
         let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
         // One that hangs must not fill this disk.
         let most = trimming.most();
-        let held =
-            trimming.snapshots.own().into_iter().flatten().map(Saved::covers).filter(|through| *through > 0);
-        let oldest = held.min();
+        let has_snapshot = trimming.snapshots.own().into_iter().flatten().any(|it| it.covers() > 0);
         let has_room = !self.disk.is_full() && !self.disk.reserve.is_short() && !is_voter_full;
         let can_keep = |from: u64| has_room && files.bytes_behind(from) <= most;
-        let lends = (needed.is_some() || is_missed) && oldest.is_some_and(can_keep);
+        // The records for a fold that nobody computes stay in any case.
+        let can_lend = || trimming.snapshots.oldest_to_replace(&trimming.open).map_or(has_room, can_keep);
+        let lends = (needed.is_some() || is_missed) && has_snapshot && can_lend();
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
         }
         match needed {
             Some(_) if lends => Lent::Snapshots,
-            Some(had) if oldest.is_none() && can_keep(had) => Lent::RecordsBehind(had),
+            Some(had) if !has_snapshot && can_keep(had) => Lent::RecordsBehind(had),
             _ => Lent::Nothing,
         }
     }

@@ -363,3 +363,25 @@ fn the_position_in_an_earlier_programs_note_is_not_taken_for_a_generation() {
     assert_eq!(Note::in_file("0000002a.count.a.forgotten"), None);
     assert_eq!(Saved::in_file("0000002a.count.a.forgotten"), None);
 }
+
+#[test]
+fn the_pause_that_ends_a_wait_doubles_until_the_member_has_a_snapshot() {
+    let (mut all, mut misses) = (known(&[blob(1, 1)], &[&[], &[blob(1, 1)]]), Misses::default());
+    let mut positions = 2..;
+    let mut pause = |all: &mut Snapshots| {
+        while misses.waiting(all).is_empty() {
+            let new = [blob(positions.next().unwrap(), 1)];
+            misses.note(all, &new);
+            all.hear(NODES[2], new.to_vec(), 0);
+            all.hold(new.into());
+        }
+        let seconds = misses.seconds_to_rest();
+        misses.rest();
+        assert!(misses.waiting(all).is_empty());
+        seconds
+    };
+    let pauses = [(); 12].map(|()| pause(&mut all));
+    assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 1024]);
+    all.hear(NODES[1], [blob(2, 1)].into(), 0);
+    assert_eq!(pause(&mut all), 1);
+}
