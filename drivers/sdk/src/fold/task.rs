@@ -562,24 +562,22 @@ impl<F: Fold> Task<F> {
         let is_doubled = is_rare && !may_be_foreign && room >= both + passed_on;
         let slot = (fits || self.slots != Slots::default()).then(|| self.slots.begin());
         let written = rt::spawn(async move {
-            let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
+            let mut offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
             let second = slot.filter(|_| is_doubled).map(|slot| (1 - slot, bytes.clone()));
+            let mut durable = Durable { is_offered: true, is_in_both: None };
+            // Its own folder may fail or hang, and a member that waits for this would then go on without records.
+            if !net_proto::planted!(OwnFolderFirst)
+                && let Some((shelf, snapshot)) = offer.take_if(|(shelf, _)| shelf.is_wished(F::NAME))
+            {
+                durable.is_offered = shelf.offer(F::NAME, snapshot, false).await;
+            }
             if let Some(slot) = slot {
-                if let Err(why) = files::write(&*runtime, &folder, slot, bytes).await {
-                    // The member that waits for it may else go on without records.
-                    if let Some((shelf, snapshot)) = offer.filter(|(shelf, _)| shelf.is_wished(F::NAME))
-                        && !net_proto::planted!(OwnFolderFirst)
-                    {
-                        shelf.offer(F::NAME, snapshot, false).await;
-                    }
-                    return Err(why);
-                }
+                files::write(&*runtime, &folder, slot, bytes).await?;
                 if !fits {
                     files::remove(&*runtime, &folder, 1 - slot).await;
                 }
             }
-            let mut durable = Durable { is_offered: true, is_in_both: None };
             if let Some((shelf, snapshot)) = offer {
                 durable.is_offered = shelf.offer(F::NAME, snapshot, false).await;
             }

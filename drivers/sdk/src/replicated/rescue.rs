@@ -3,20 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_channel::Receiver;
 use futures_util::future::join_all;
 use net_proto::identity::EntityId;
-use net_proto::replica::Status;
+use net_proto::replica::{MemberStatus, Status};
 use net_shell::log::Group;
 
 use super::RemoteLog;
 use crate::call::Cause;
 use crate::log::losses::Losses;
 use crate::log::shelf::Shelf;
-use crate::{CallError, Mesh, rt};
+use crate::{Mesh, rt};
 
 /// So long a member that is heard has to make a snapshot, and to become able to.
 const MAKING: Duration = Duration::from_secs(120);
@@ -24,11 +24,13 @@ const MAKING: Duration = Duration::from_secs(120);
 const OPENING: Duration = Duration::from_secs(3);
 /// Between two such rounds.
 const AGAIN: Duration = Duration::from_secs(1);
-/// And at most, between the orders to a member that cannot give a snapshot now;
+/// So long a member has to answer when its time is over. That is also the most between the orders to one that cannot give a snapshot now;
 const SOON: Duration = Duration::from_secs(8);
-/// and between the rounds that do not end.
+/// and this between the rounds that do not end.
 const SELDOM: Duration = Duration::from_secs(60);
-/// A member that has not said so for this long has all its time again.
+/// So long a member is waited for that falls silent while it is asked: lanes are tried at least every 6.4 s.
+const RETURN: Duration = Duration::from_secs(10);
+/// After so long without a round all members have their time again.
 const ANEW: Duration = Duration::from_secs(30);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
@@ -36,31 +38,23 @@ const TELLING: Duration = Duration::from_secs(30);
 /// A fold, the records that it lacks, and whether its copy has trimmed them. Then any state of another member will do: two that begin at different records stay different.
 type Lack<'a> = (&'a str, Range<u64>, bool);
 
-/// By member and fold: when it first and last said "not now", if it has said nothing else. That outlasts a [`Rescue`]: else a member that
-/// stays full would be waited for at each lost record.
+/// By fold: when its last round has ended, and until when those members have time that have taken some. That outlasts a [`Rescue`]: else one
+/// that stays full, or hangs, would be waited for at each lost record.
 #[derive(Clone, Default)]
-pub(super) struct Patience(Arc<Mutex<Delays>>);
+pub(super) struct Patience(Arc<Mutex<BTreeMap<String, (rt::Instant, Deadlines)>>>);
 
-type Delays = BTreeMap<(EntityId, String), (rt::Instant, rt::Instant)>;
+type Deadlines = BTreeMap<EntityId, rt::Instant>;
 
 impl Patience {
-    fn delays(&self) -> MutexGuard<'_, Delays> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn take(&self, fold: &str) -> Deadlines {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(fold);
+        let counts = |ended| rt::now() < ended + ANEW && !net_proto::planted!(PatienceAnew);
+        last.filter(|(ended, _)| counts(*ended)).map(|(_, deadlines)| deadlines).unwrap_or_default()
     }
 
-    /// It has just said so. Whether it is asked again.
-    fn lasts(&self, member: EntityId, fold: &str) -> bool {
-        let (mut delays, now) = (self.delays(), rt::now());
-        delays.retain(|_, (_, last)| now < *last + ANEW || net_proto::planted!(AbsenceCounts));
-        let (first, last) = delays.entry((member, fold.into())).or_insert((now, now));
-        *last = now;
-        now < *first + MAKING
-    }
-
-    /// It has said something else, or is not heard.
-    fn renew(&self, member: EntityId, fold: &str) {
-        if !net_proto::planted!(AbsenceCounts) {
-            self.delays().remove(&(member, fold.into()));
+    fn put_back(&self, fold: &str, deadlines: Deadlines) {
+        if !deadlines.is_empty() {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(fold.into(), (rt::now(), deadlines));
         }
     }
 }
@@ -79,7 +73,7 @@ impl Rescue {
         mesh: &Mesh,
         shelf: &Shelf,
         (fold, positions, takes_any): Lack<'_>,
-        patience: Patience,
+        patience: Option<Patience>,
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
@@ -87,21 +81,20 @@ impl Rescue {
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
             tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
-            let patience = if net_proto::planted!(PatienceAnew) { Patience::default() } else { patience };
-            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
+            let (wished, patience) = ((fold.as_str(), &positions), patience.as_ref());
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
-                let answers = round(&mesh, &group, wished, &lost, patience).await;
+                let mut answers = round(&mesh, &group, wished, &lost, patience).await;
+                let is_last = until.is_some_and(|until| until <= rt::now());
+                if takes_any && is_last && answers.iter().all(|it| *it == Answer::No) {
+                    answers = round_for_any(&mesh, &group, wished, patience).await;
+                }
                 if answers.contains(&Answer::Yes) {
                     return rt::sleep(TELLING).await;
                 }
                 if until.is_none() || answers.contains(&Answer::Later) {
                     until = Some(rt::now() + OPENING);
-                }
-                if until <= Some(rt::now()) {
-                    if takes_any && has_any(&mesh, &group, wished, patience).await {
-                        return rt::sleep(TELLING).await;
-                    }
+                } else if is_last {
                     drop(is_asking);
                     return in_vain();
                 }
@@ -116,14 +109,14 @@ impl Rescue {
         mesh: &Mesh,
         shelf: &Shelf,
         (fold, positions, takes_any): Lack<'_>,
-        patience: Patience,
+        patience: Option<Patience>,
     ) -> Self {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
         Self::spawn(async move {
-            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
+            let (wished, patience) = ((fold.as_str(), &positions), patience.as_ref());
             if round(&mesh, &group, wished, &lost, patience).await.contains(&Answer::Yes)
-                || takes_any && has_any(&mesh, &group, wished, patience).await
+                || takes_any && round_for_any(&mesh, &group, wished, patience).await.contains(&Answer::Yes)
             {
                 rt::sleep(TELLING).await;
             }
@@ -170,7 +163,7 @@ impl Drop for Rescue {
     }
 }
 
-/// As long as its `patience` lasts, a member is asked again that cannot give a snapshot now.
+/// Without `patience` each member is asked once.
 async fn round(
     mesh: &Mesh,
     group: &Group,
@@ -178,21 +171,34 @@ async fn round(
     lost: &Losses,
     patience: Option<&Patience>,
 ) -> Vec<Answer> {
-    let mut asked = Vec::new();
-    for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
-        asked.push(ask(mesh, group, (member.node, member.votes), wished, lost, patience));
+    let mut deadlines = patience.map(|it| it.take(wished.0)).unwrap_or_default();
+    let others = group.status().members.into_iter().filter(|it| it.node != mesh.id());
+    let asked = others.map(|MemberStatus { node, votes, .. }| {
+        let deadline = patience.map(|_| deadlines.get(&node).copied().unwrap_or_else(|| rt::now() + MAKING));
+        let mut order = Order { mesh, group, member: node, wished, lost, deadline, is_slow: false };
+        async move { (order.give(votes).await, order) }
+    });
+    let mut answers = Vec::new();
+    for (answer, Order { member, deadline, is_slow, .. }) in join_all(Vec::from_iter(asked)).await {
+        match deadline {
+            Some(deadline) if answer != Answer::Yes && is_slow => _ = deadlines.insert(member, deadline),
+            Some(_) if answer == Answer::No => {}
+            _ => _ = deadlines.remove(&member),
+        }
+        answers.push(answer);
     }
-    join_all(asked).await
+    patience.inspect(|it| it.put_back(wished.0, deadlines));
+    answers
 }
 
-/// Whether a member gives a snapshot that goes so far, even without these records.
-async fn has_any(
+/// For a snapshot that goes so far, even without these records.
+async fn round_for_any(
     mesh: &Mesh,
     group: &Group,
     wished: (&str, &Range<u64>),
     patience: Option<&Patience>,
-) -> bool {
-    round(mesh, group, wished, &Losses::only(wished.1.clone()), patience).await.contains(&Answer::Yes)
+) -> Vec<Answer> {
+    round(mesh, group, wished, &Losses::only(wished.1.clone()), patience).await
 }
 
 /// Whether a member holds such a snapshot.
@@ -200,38 +206,83 @@ async fn has_any(
 enum Answer {
     Yes,
     No,
-    /// It is a voter, and is not heard. Those are waited for, as they are for the record itself.
+    /// It is a voter, and is not heard: those are waited for, as they are for the record itself. Or it has broken off, as when its program restarts.
     Later,
 }
 
-async fn ask(
-    mesh: &Mesh,
-    group: &Group,
-    (member, votes): (EntityId, bool),
-    (fold, positions): (&str, &Range<u64>),
-    lost: &Losses,
-    patience: Option<&Patience>,
-) -> Answer {
-    let asked = async {
-        let (log, mut pause) = (mesh.connect(member).await.ok()?.log(&group.name()), AGAIN);
-        let may_pass = |why: &CallError| matches!(why.cause(), Cause::Refused(RemoteLog::STALLED, _));
+/// What one member is asked for in a round.
+struct Order<'a> {
+    mesh: &'a Mesh,
+    group: &'a Group,
+    member: EntityId,
+    wished: (&'a str, &'a Range<u64>),
+    lost: &'a Losses,
+    /// Until then it is asked again if it cannot give a snapshot now.
+    deadline: Option<rt::Instant>,
+    /// It has said that, or has taken long; and is still heard.
+    is_slow: bool,
+}
+
+impl Order<'_> {
+    async fn give(&mut self, votes: bool) -> Answer {
+        let (group, member) = (self.group, self.member);
         loop {
-            match log.make_snapshot(fold, positions, lost).within(MAKING).await {
-                Err(why) if !may_pass(&why) => return Some(Answer::No),
-                Err(_) if patience.is_some_and(|it| it.lasts(member, fold)) => rt::sleep(pause).await,
-                Err(_) => return None,
-                Ok(_) => return Some(Answer::Yes),
+            let was_heard = is_heard(&group.status(), member);
+            let silence = group.until(|now| !is_heard(now, member));
+            if let Err(answer) = rt::first(silence, Box::pin(self.repeat())).await {
+                return answer;
             }
+            let since = rt::now();
+            let is_awaited = was_heard && self.has_time() && !net_proto::planted!(BlipMeansNo);
+            if !is_awaited || !returns(group, member).await {
+                self.is_slow = net_proto::planted!(AbsenceCounts);
+                return if votes { Answer::Later } else { Answer::No };
+            }
+            self.deadline = self.deadline.map(|deadline| deadline + rt::now().since(since));
+        }
+    }
+
+    fn has_time(&self) -> bool {
+        self.deadline.is_some_and(|deadline| rt::now() < deadline)
+    }
+
+    async fn repeat(&mut self) -> Answer {
+        let Ok(peer) = self.mesh.connect(self.member).await else { return Answer::No };
+        let (log, (fold, positions), mut pause) = (peer.log(&self.group.name()), self.wished, AGAIN);
+        loop {
+            let begun = rt::now();
+            let time = self.deadline.map_or(MAKING, |deadline| deadline.max(begun + SOON).since(begun));
+            let Err(why) = log.make_snapshot(fold, positions, self.lost).within(time).await else {
+                return Answer::Yes;
+            };
+            let may_pass = matches!(why.cause(), Cause::Refused(RemoteLog::STALLED, _));
+            self.is_slow |= may_pass || begun + SOON <= rt::now() && !net_proto::planted!(HangingIsFree);
+            if !self.is_slow || !self.has_time() {
+                return Answer::No;
+            }
+            if !may_pass {
+                return if net_proto::planted!(BreakMeansNo) { Answer::No } else { Answer::Later };
+            }
+            rt::sleep(pause).await;
             pause = SOON.min(pause * 2);
         }
-    };
-    let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
-    let answer = match rt::first(group.until(is_silent), Box::pin(asked)).await {
-        Ok(_) if votes => Answer::Later,
-        Ok(_) => Answer::No,
-        Err(Some(answer)) => answer,
-        Err(None) => return Answer::No,
-    };
-    patience.inspect(|it| it.renew(member, fold));
-    answer
+    }
+}
+
+fn is_heard(status: &Status, member: EntityId) -> bool {
+    status.members.iter().any(|it| it.node == member && it.is_heard)
+}
+
+/// Whether it is soon heard again. No time counts while it may be this copy that is cut off.
+async fn returns(group: &Group, member: EntityId) -> bool {
+    let hears_majority = |now: &Status| 2 * now.votes_heard() > now.voters().count();
+    loop {
+        if let Ok(heard) = rt::timeout(RETURN, group.until(|now| is_heard(now, member))).await {
+            return heard.is_ok();
+        }
+        let is_over = |now: &Status| hears_majority(now) || is_heard(now, member);
+        if hears_majority(&group.status()) || group.until(is_over).await.is_err() {
+            return false;
+        }
+    }
 }

@@ -325,8 +325,14 @@ const ALL: &[(&str, Drill)] = &[
     ("the member that hands out the jobs is behind a slow link", takeovers::lagging),
     ("records come in bursts while members are slow to fetch snapshots", patience::bursts),
     ("a member joins a busy log that has a state which nobody computes", patience::beside_idle),
-    ("a reader stays full before several records that are lost", patience::full_reader),
-    ("the only member with a state is hindered in giving it", patience::hindered),
+    ("a reader is full or hangs at several records that are lost", patience::full_reader),
+    ("the only member with a state is out of reach while it is waited for", patience::away),
+    ("the only member with a state cannot write to its own folder", patience::own_folder),
+    ("the only member with a state is slow to refuse it", patience::slow_refusal),
+    ("the only member with a state restarts while it is waited for", patience::restart),
+    ("a member is cut off while it waits for a new state", patience::asker_cut),
+    ("the only snapshot with a lost record is of no use", patience::useless),
+    ("a small learner is beside one that hangs", patience::beside_hanging),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

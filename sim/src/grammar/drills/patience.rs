@@ -1,10 +1,14 @@
 //! A member needs time to fetch a snapshot, or to give one. The others wait for it, but not without end.
 
+use net_sdk::FoldError;
+use net_sdk::log::WhenFull;
+
 use super::crew::{
     ALL, Crew, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::damage::ruin;
-use super::tally::{self, APART, Kind, LENIENT, OLD};
+use super::tally::{self, APART, Kind, LENIENT, NEW, OLD};
+use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -49,13 +53,16 @@ pub(super) fn beside_idle(crew: &mut Crew) -> Outcome {
     crew.have_opened(&[SPARE], &calls)
 }
 
-/// It computes the state, and stays full before three records that all voters lose. It is waited for once.
+/// It computes the state, and stays full before three records that all voters lose; or it has them, and hangs. It is waited for once.
 pub(super) fn full_reader(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.open(&[SPARE])?;
     crew.compute(&[SPARE], LENIENT)?;
-    crew.folder(SPARE, RECORDS).worsen(0, &DiskFault::Full);
-    crew.floods(1)?;
+    let is_full = crew.case([true, false]);
+    if is_full {
+        crew.folder(SPARE, RECORDS).worsen(0, &DiskFault::Full);
+        crew.floods(1)?;
+    }
     for kind in [Kind::Marked, Kind::Plain].repeat(3) {
         crew.appends(1, kind, 0)?;
         // So that no commit has two of them.
@@ -66,30 +73,153 @@ pub(super) fn full_reader(crew: &mut Crew) -> Outcome {
         (0..3).try_for_each(|_| crew.damages(node, &Kind::Marked.record(0)))?;
     }
     crew.open(&VOTERS)?;
-    crew.patience = 3 * MINUTE;
+    if !is_full {
+        crew.world.run_for(WATCH)?;
+        [RECORDS, SNAPSHOTS, STATE].into_iter().for_each(|which| crew.folder(SPARE, which).stall());
+    }
+    crew.patience = 4 * MINUTE;
     crew.compute(&[1], LENIENT)?;
     crew.agree(&[1], &[Kind::Marked])
 }
 
-/// Only its state has a record. It cannot write the snapshot for others, and is cut off for longer than it would be waited for. Or it cannot
-/// write its own one.
-pub(super) fn hindered(crew: &mut Crew) -> Outcome {
+/// Only the state of member 1 has a record, and that is closed.
+fn inherits(crew: &mut Crew, program: u8) -> Outcome {
     crew.found(ALL)?;
-    crew.compute(&[1], OLD)?;
-    ruin(crew, |crew| crew.agree(&[1], &[]))?;
-    crew.compute(&[1], OLD)?;
-    let which = crew.case([SNAPSHOTS, STATE]);
-    crew.folder(1, which).worsen(0, &DiskFault::Full);
-    let opening = crew.has_begun(2, tally::open(crew.log(2), LENIENT))?;
-    if which == SNAPSHOTS {
-        crew.world.run_for(WATCH)?;
-        crew.cuts(1, true);
-        crew.world.run_for(2 * MINUTE)?;
-        crew.cuts(1, false);
-        crew.world.run_for(MINUTE)?;
-        crew.folder(1, which).mend(0);
-    }
+    crew.compute(&[1], program)?;
+    ruin(crew, |crew| crew.agree(&[1], &[])).map(drop)
+}
+
+/// This member opens a state that would go on without records, while something happens. It ends up with that of member 1.
+fn gets_it(crew: &mut Crew, node: u32, meanwhile: impl FnOnce(&mut Crew) -> Outcome) -> Outcome {
+    let opening = crew.has_begun(node, tally::open(crew.log(node), LENIENT))?;
+    meanwhile(crew)?;
     let state = crew.succeeds("state: it opens when another member can give it", &opening)?;
-    crew.states.insert(2, state);
-    crew.agree(&[2], &[])
+    crew.states.insert(node, state);
+    let (found, due) = (crew.account(node)?, crew.account(1)?);
+    crew.equal("state: all have done without the same records", found, due)
+}
+
+/// It cannot write the snapshot for others, and is cut off for longer than it would be waited for.
+pub(super) fn away(crew: &mut Crew) -> Outcome {
+    inherits(crew, LENIENT)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Full);
+    let cut = crew.case([1, 2]);
+    gets_it(crew, 2, |crew| {
+        crew.world.run_for(WATCH)?;
+        crew.cuts(cut, true);
+        crew.world.run_for(2 * MINUTE)?;
+        crew.cuts(cut, false);
+        crew.world.run_for(MINUTE)?;
+        crew.folder(1, SNAPSHOTS).mend(0);
+        Ok(())
+    })
+}
+
+/// That is full, or hangs. The snapshot for others is not in it.
+pub(super) fn own_folder(crew: &mut Crew) -> Outcome {
+    inherits(crew, LENIENT)?;
+    crew.compute(&[1], LENIENT)?;
+    match crew.case(["it is full", "it hangs"]) {
+        "it is full" => crew.folder(1, STATE).worsen(0, &DiskFault::Full),
+        _ => crew.folder(1, STATE).stall(),
+    }
+    gets_it(crew, 2, |_| Ok(()))
+}
+
+/// Its disk takes its time to refuse each snapshot. That counts.
+pub(super) fn slow_refusal(crew: &mut Crew) -> Outcome {
+    inherits(crew, LENIENT)?;
+    crew.compute(&[1], LENIENT)?;
+    let each = crew.case([ms(10_000), ms(1_000)]);
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Full);
+    crew.folder(1, SNAPSHOTS).worsen(1, &DiskFault::Slow(each));
+    crew.patience = 3 * MINUTE;
+    crew.compute(&[2], LENIENT)
+}
+
+/// It opens its state a moment after the other one, and has no room. Its program closes that a while before the log, and is back at once.
+pub(super) fn restart(crew: &mut Crew) -> Outcome {
+    inherits(crew, LENIENT)?;
+    crew.elects(3)?;
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Full);
+    gets_it(crew, 2, |crew| {
+        crew.world.run_for(ms(1_500))?;
+        crew.compute(&[1], LENIENT)?;
+        // The next order comes 17 s after the first one, and finds it closed.
+        crew.world.run_for(ms(14_500))?;
+        crew.rests(1)?;
+        crew.world.run_for(ms(2_500))?;
+        crew.closes(1)?;
+        crew.folder(1, SNAPSHOTS).mend(0);
+        crew.open(&[1])?;
+        crew.compute(&[1], LENIENT)
+    })
+}
+
+/// Only archives have the first records of a new state. The one that computes it has no room yet, and who waits for it is cut off meanwhile.
+pub(super) fn asker_cut(crew: &mut Crew) -> Outcome {
+    crew.open(&VOTERS)?;
+    crew.elects(2)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(KEEP))?;
+    crew.trim(&[3])?;
+    crew.stops(3)?;
+    crew.open_as(&[3], &|log| log.keep(KEEP))?;
+    // So no majority knows of the state.
+    [1, 2].into_iter().for_each(|node| crew.folder(node, SNAPSHOTS).worsen(0, &DiskFault::Full));
+    let first = crew.has_begun(1, tally::open(crew.log(1), LENIENT))?;
+    crew.world.run_for(WATCH)?;
+    let time = crew.case([WATCH, MINUTE]);
+    gets_it(crew, 3, |crew| {
+        crew.world.run_for(WATCH)?;
+        crew.cuts(3, true);
+        crew.world.run_for(time)?;
+        crew.cuts(3, false);
+        crew.world.run_for(2 * WATCH)?;
+        [1, 2].into_iter().for_each(|node| crew.folder(node, SNAPSHOTS).mend(0));
+        let state = crew.succeeds("state: it opens when a majority has noted it", &first)?;
+        crew.states.insert(1, state);
+        Ok(())
+    })
+}
+
+/// It is of a newer program, and ends with the log. Nobody is waited for to come further.
+pub(super) fn useless(crew: &mut Crew) -> Outcome {
+    inherits(crew, NEW)?;
+    crew.world.run_for(4 * WATCH)?;
+    crew.compute(&[1], NEW)?;
+    crew.compute(&[2], NEW)?;
+    if crew.case([false, true]) {
+        crew.appends(1, Kind::Plain, 0)?;
+    }
+    crew.world.run_for(WATCH)?;
+    let call = tally::open(crew.log(3), OLD);
+    crew.fails(3, "lost: a state needs the record", call, |it| {
+        matches!(it, FoldError::Gap { .. } | FoldError::Version { .. })
+    })
+}
+
+/// Records come in bursts, and one learner hangs. Another one has a small disk, and needs the snapshots that would be held back for the first.
+pub(super) fn beside_hanging(crew: &mut Crew) -> Outcome {
+    const SMALL: u32 = 5;
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.open_as(&[SPARE, SMALL], &|log| log.learner().when_full(WhenFull::Trim))?;
+    let folders = [RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(SMALL, which));
+    Disk::share(&folders.each_ref(), 3 << 20);
+    crew.world.run_for(WATCH)?;
+    [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.folder(SPARE, which).stall());
+    let (mut last, mut since) = (0, crew.world.now());
+    for _ in 0..60 {
+        crew.floods(1)?;
+        crew.world.run_for(5 * WATCH)?;
+        let now = crew.log(SMALL).last();
+        if std::mem::replace(&mut last, now) != now {
+            since = crew.world.now();
+        }
+        crew.holds("room: a full learner gets a snapshot", crew.world.now() < since + 5 * MINUTE)?;
+    }
+    Ok(())
 }

@@ -111,12 +111,16 @@ impl Keeper {
 
     /// Whether another member may still make a snapshot with the records that a fold lacks. The first call asks for it.
     fn may_be_made(&self, load: &mut Load) -> bool {
-        let (name, Status { members, folds, .. }) = (load.name.as_str(), self.group.status());
+        let (name, Status { members, folds, committed, .. }) = (load.name.as_str(), self.group.status());
         let is_open = self.group.is_open_elsewhere(name);
         let is_known = members.len() > 1 && folds.contains(&load.name);
         // Events need no records from before their name.
         let is_needed = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
-        let (takes_any, patience) = (load.lateness().is_some(), self.patience.clone());
+        let takes_any = load.lateness().is_some();
+        // A fold may ask for a snapshot that goes further than the log does. Then all say that they lag.
+        let next = committed.max(self.group.end()).max(self.group.gone()) + 1;
+        let exists = load.lacks.as_ref().is_some_and(|(positions, _)| positions.start < next);
+        let patience = (exists || net_proto::planted!(FutureAwaited)).then(|| self.patience.clone());
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
                 if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>

@@ -38,8 +38,8 @@ pub(super) struct Trimming {
     lends: bool,
     /// and who has not got those before them.
     misses: Misses,
-    /// While one of those has missed too many: the last position that was applied, and when the log rests if no other follows.
-    rests: Option<(u64, Instant)>,
+    /// While one of those has missed too many: the last position that was applied, since when, and how long until the log rests.
+    rests: Option<(u64, Instant, Duration)>,
     /// Where the oldest snapshot ends that stays beside a newer one.
     spare: Option<u64>,
     /// The disk has just refused a snapshot that was fetched.
@@ -97,13 +97,13 @@ impl Trimming {
 
     /// If no records come, the next snapshot is the last one: nobody can miss it.
     pub fn rest(&mut self, now: Instant) {
-        if self.rests.take_if(|(_, due)| *due <= now).is_some() {
+        if self.rests.take_if(|(_, since, pause)| *since + *pause <= now).is_some() {
             self.misses.rest();
         }
     }
 
     pub fn due(&self) -> Option<Instant> {
-        self.rests.map(|(_, due)| due)
+        self.rests.map(|(_, since, pause)| since + pause)
     }
 }
 
@@ -487,15 +487,17 @@ impl Replicated {
         let waiting = trimming.misses.waiting(&trimming.snapshots);
         let is_missed =
             waiting.iter().any(|node| self.others.get(node).is_some_and(|it| can_fetch(node, it.room)));
-        let applied = self.disk.summary.applied;
-        let pause = Duration::from_secs(trimming.misses.seconds_to_rest());
-        let rests = trimming.rests.filter(|(last, _)| *last == applied).unwrap_or((applied, now + pause));
-        trimming.rests = (!waiting.is_empty()).then_some(rests);
-        // It may have to trim before anything can be committed, and that takes newer snapshots.
         let is_full = |node: &EntityId| {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room.is_full())
         };
+        // It may have to trim before anything can be committed, and that takes newer snapshots.
         let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
+        // A learner needs them for room, too. But one that stays full must not end each wait.
+        let is_urgent = self.others.keys().any(is_full) && !planted!(FullLearnerWaits);
+        let pause = Duration::from_secs(if is_urgent { 1 } else { trimming.misses.seconds_to_rest() });
+        let applied = self.disk.summary.applied;
+        let since = trimming.rests.filter(|(last, ..)| *last == applied).map_or(now, |(_, since, _)| since);
+        trimming.rests = (!waiting.is_empty()).then_some((applied, since, pause));
         // One that hangs must not fill this disk.
         let most = trimming.most();
         let has_snapshot = trimming.snapshots.own().into_iter().flatten().any(|it| it.covers() > 0);
