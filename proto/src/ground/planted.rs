@@ -286,6 +286,8 @@ bugs! {
     BlipMeansNo: "a short cut ends the wait for the state of another member",
     FutureAwaited: "a state waits two minutes for members to reach a position that the log does not have",
     FullLearnerWaits: "a full learner gets no snapshot while a member is waited for that hangs",
+    UpdateHeldBack: "an update is not taken back while a member is waited for that hangs",
+    OneAttemptKept: "records wait again and again while two voters are to lead that take none",
     HoldOutlasts: "a member whose program has ended with a fold open keeps records for it, though it is forgotten",
     ReopenedAlone: "an opening that is given up at a member which is cut off undoes a later forgetting",
     ForgottenAlone: "`forget_fold` ends before another member has noted it",

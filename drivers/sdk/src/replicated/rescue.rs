@@ -41,21 +41,26 @@ type Lack<'a> = (&'a str, Range<u64>, bool);
 /// By fold: when its last round has ended, and until when those members have time that have taken some. That outlasts a [`Rescue`]: else one
 /// that stays full, or hangs, would be waited for at each lost record.
 #[derive(Clone, Default)]
-pub(super) struct Patience(Arc<Mutex<BTreeMap<String, (rt::Instant, Deadlines)>>>);
+pub(super) struct Patience {
+    rounds: Arc<Mutex<BTreeMap<String, (rt::Instant, Deadlines)>>>,
+    /// Whether a member is asked again that has said "not now".
+    pub repeats: bool,
+}
 
 type Deadlines = BTreeMap<EntityId, rt::Instant>;
 
 impl Patience {
-    fn take(&self, fold: &str) -> Deadlines {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(fold);
+    fn deadlines(&self, fold: &str) -> Deadlines {
+        let last = self.rounds.lock().unwrap_or_else(PoisonError::into_inner).get(fold).cloned();
         let counts = |ended| rt::now() < ended + ANEW && !net_proto::planted!(PatienceAnew);
         last.filter(|(ended, _)| counts(*ended)).map(|(_, deadlines)| deadlines).unwrap_or_default()
     }
 
-    fn put_back(&self, fold: &str, deadlines: Deadlines) {
-        if !deadlines.is_empty() {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(fold.into(), (rt::now(), deadlines));
-        }
+    fn note(&self, fold: &str, deadlines: Deadlines) {
+        self.rounds
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(fold.into(), (rt::now(), deadlines));
     }
 }
 
@@ -73,7 +78,7 @@ impl Rescue {
         mesh: &Mesh,
         shelf: &Shelf,
         (fold, positions, takes_any): Lack<'_>,
-        patience: Option<Patience>,
+        patience: Patience,
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
@@ -81,7 +86,7 @@ impl Rescue {
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
             tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
-            let (wished, patience) = ((fold.as_str(), &positions), patience.as_ref());
+            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
                 let mut answers = round(&mesh, &group, wished, &lost, patience).await;
@@ -109,12 +114,12 @@ impl Rescue {
         mesh: &Mesh,
         shelf: &Shelf,
         (fold, positions, takes_any): Lack<'_>,
-        patience: Option<Patience>,
+        patience: Patience,
     ) -> Self {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
         Self::spawn(async move {
-            let (wished, patience) = ((fold.as_str(), &positions), patience.as_ref());
+            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
             if round(&mesh, &group, wished, &lost, patience).await.contains(&Answer::Yes)
                 || takes_any && round_for_any(&mesh, &group, wished, patience).await.contains(&Answer::Yes)
             {
@@ -171,11 +176,12 @@ async fn round(
     lost: &Losses,
     patience: Option<&Patience>,
 ) -> Vec<Answer> {
-    let mut deadlines = patience.map(|it| it.take(wished.0)).unwrap_or_default();
+    let mut deadlines = patience.map(|it| it.deadlines(wished.0)).unwrap_or_default();
     let others = group.status().members.into_iter().filter(|it| it.node != mesh.id());
     let asked = others.map(|MemberStatus { node, votes, .. }| {
         let deadline = patience.map(|_| deadlines.get(&node).copied().unwrap_or_else(|| rt::now() + MAKING));
-        let mut order = Order { mesh, group, member: node, wished, lost, deadline, is_slow: false };
+        let repeats = patience.is_some_and(|it| it.repeats);
+        let mut order = Order { mesh, group, member: node, wished, lost, deadline, repeats, is_slow: false };
         async move { (order.give(votes).await, order) }
     });
     let mut answers = Vec::new();
@@ -187,7 +193,7 @@ async fn round(
         }
         answers.push(answer);
     }
-    patience.inspect(|it| it.put_back(wished.0, deadlines));
+    patience.inspect(|it| it.note(wished.0, deadlines));
     answers
 }
 
@@ -206,7 +212,7 @@ async fn round_for_any(
 enum Answer {
     Yes,
     No,
-    /// It is a voter, and is not heard: those are waited for, as they are for the record itself. Or it has broken off, as when its program restarts.
+    /// It is a voter, and is not heard: those are waited for, as they are for the record itself.
     Later,
 }
 
@@ -217,19 +223,21 @@ struct Order<'a> {
     member: EntityId,
     wished: (&'a str, &'a Range<u64>),
     lost: &'a Losses,
-    /// Until then it is asked again if it cannot give a snapshot now.
+    /// Until then it is waited for,
     deadline: Option<rt::Instant>,
+    /// and perhaps asked again if it cannot give a snapshot now.
+    repeats: bool,
     /// It has said that, or has taken long; and is still heard.
     is_slow: bool,
 }
 
 impl Order<'_> {
     async fn give(&mut self, votes: bool) -> Answer {
-        let (group, member) = (self.group, self.member);
+        let (group, member, mut is_back) = (self.group, self.member, false);
         loop {
             let was_heard = is_heard(&group.status(), member);
             let silence = group.until(|now| !is_heard(now, member));
-            if let Err(answer) = rt::first(silence, Box::pin(self.repeat())).await {
+            if let Err(answer) = rt::first(silence, Box::pin(self.repeat(is_back))).await {
                 return answer;
             }
             let since = rt::now();
@@ -239,6 +247,7 @@ impl Order<'_> {
                 return if votes { Answer::Later } else { Answer::No };
             }
             self.deadline = self.deadline.map(|deadline| deadline + rt::now().since(since));
+            is_back = true;
         }
     }
 
@@ -246,26 +255,41 @@ impl Order<'_> {
         self.deadline.is_some_and(|deadline| rt::now() < deadline)
     }
 
-    async fn repeat(&mut self) -> Answer {
-        let Ok(peer) = self.mesh.connect(self.member).await else { return Answer::No };
-        let (log, (fold, positions), mut pause) = (peer.log(&self.group.name()), self.wished, AGAIN);
+    /// A no is final only if it comes at once. Else the member's program may be restarting, and gets the time to open its fold.
+    async fn repeat(&mut self, mut may_restart: bool) -> Answer {
+        let (mut pause, mut opened) = (AGAIN, None);
         loop {
             let begun = rt::now();
-            let time = self.deadline.map_or(MAKING, |deadline| deadline.max(begun + SOON).since(begun));
-            let Err(why) = log.make_snapshot(fold, positions, self.lost).within(time).await else {
-                return Answer::Yes;
-            };
-            let may_pass = matches!(why.cause(), Cause::Refused(RemoteLog::STALLED, _));
-            self.is_slow |= may_pass || begun + SOON <= rt::now() && !net_proto::planted!(HangingIsFree);
-            if !self.is_slow || !self.has_time() {
+            let Err(status) = self.once().await else { return Answer::Yes };
+            let (may_pass, took) = (status == Some(RemoteLog::STALLED), rt::now().since(begun));
+            self.is_slow |= may_pass && self.repeats || took >= SOON && !net_proto::planted!(HangingIsFree);
+            may_restart |= may_pass || status.is_none() || took >= AGAIN;
+            if !self.has_time() || !may_restart || may_pass && !self.repeats {
                 return Answer::No;
             }
-            if !may_pass {
-                return if net_proto::planted!(BreakMeansNo) { Answer::No } else { Answer::Later };
+            if may_pass {
+                rt::sleep(pause).await;
+                (pause, opened) = (SOON.min(pause * 2), None);
+            } else if begun < *opened.get_or_insert(rt::now() + OPENING) && !net_proto::planted!(BreakMeansNo)
+            {
+                rt::sleep(AGAIN).await;
+            } else {
+                return Answer::No;
             }
-            rt::sleep(pause).await;
-            pause = SOON.min(pause * 2);
         }
+    }
+
+    /// `Err`: the status with which it has refused, if it has answered.
+    async fn once(&self) -> Result<(), Option<u16>> {
+        let ((fold, positions), now) = (self.wished, rt::now());
+        let time = self.deadline.map_or(MAKING, |deadline| deadline.max(now + SOON).since(now));
+        let log = self.mesh.connect(self.member).await.map_err(|_| None)?.log(&self.group.name());
+        log.make_snapshot(fold, positions, self.lost).within(time).await.map(drop).map_err(|why| {
+            match why.cause() {
+                Cause::Refused(status, _) => Some(*status),
+                _ => None,
+            }
+        })
     }
 }
 

@@ -547,6 +547,11 @@ impl Keeper {
                 // One that is short may take the place of that of a member which has the record.
                 let is_usual = wished.is_empty() && self.shelf.every.is_some();
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
+                // An update may be waited for, or its end; and there is only one such snapshot.
+                let version = Origin::of(&snapshot).version;
+                let is_lent = is_lent
+                    && (net_proto::planted!(UpdateHeldBack)
+                        || self.origin(&name).await.is_none_or(|held| held.version == version));
                 let mut is_refused = false;
                 if is_awaited || is_whole || is_usual && !is_lent {
                     if let Err(why) = self.pass_on(name.clone(), snapshot, is_whole).await {

@@ -314,3 +314,26 @@ pub(super) fn relieved(crew: &mut Crew) -> Outcome {
     crew.open(&[SPARE])?;
     crew.succeeds("asked: new voters get their votes", &call)
 }
+
+/// Two members keep asking for them. Records wait for each of them once.
+pub(super) fn two_in_vain(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1, 2, 3, 4, 5], &|log| log.replicas(5))?;
+    crew.elects(1)?;
+    [4, 5].into_iter().for_each(|node| crew.world.starve(node, Some("net log")));
+    crew.appends(1, Kind::Plain, 0)?;
+    let _calls = crew.case([[(2, 4), (3, 5)], [(1, 4), (2, 5)]]).map(|(at, node)| {
+        let (log, id) = (crew.log(at), crew.id(node));
+        crew.begins(at, async move { log.elect(id).await })
+    });
+    crew.world.run_for(WATCH)?;
+    for _ in 0..40 {
+        let before = crew.world.now();
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.holds(
+            "available: no record waits for a hand-over in vain",
+            crew.world.now() < before + ms(400),
+        )?;
+        crew.world.run_for(ms(250))?;
+    }
+    Ok(())
+}

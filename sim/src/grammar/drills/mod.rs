@@ -333,6 +333,11 @@ const ALL: &[(&str, Drill)] = &[
     ("a member is cut off while it waits for a new state", patience::asker_cut),
     ("the only snapshot with a lost record is of no use", patience::useless),
     ("a small learner is beside one that hangs", patience::beside_hanging),
+    ("the only member with a state is killed while it gives that", patience::killed),
+    ("the only member with a new state is killed while it is waited for", patience::killed_early),
+    ("an update is taken back beside a learner that hangs", patience::taken_back),
+    ("two voters are to lead that take no records", leaders::two_in_vain),
+    ("a snapshot is of no use, and a learner hangs", patience::useless_and_hanging),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

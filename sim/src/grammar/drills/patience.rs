@@ -1,5 +1,7 @@
 //! A member needs time to fetch a snapshot, or to give one. The others wait for it, but not without end.
 
+use std::time::Duration;
+
 use net_sdk::FoldError;
 use net_sdk::log::WhenFull;
 
@@ -157,8 +159,8 @@ pub(super) fn restart(crew: &mut Crew) -> Outcome {
     })
 }
 
-/// Only archives have the first records of a new state. The one that computes it has no room yet, and who waits for it is cut off meanwhile.
-pub(super) fn asker_cut(crew: &mut Crew) -> Outcome {
+/// Only archives have the first records, and those have no room for a note or a snapshot.
+fn only_archives(crew: &mut Crew) -> Outcome {
     crew.open(&VOTERS)?;
     crew.elects(2)?;
     crew.closes(3)?;
@@ -166,8 +168,13 @@ pub(super) fn asker_cut(crew: &mut Crew) -> Outcome {
     crew.trim(&[3])?;
     crew.stops(3)?;
     crew.open_as(&[3], &|log| log.keep(KEEP))?;
-    // So no majority knows of the state.
     [1, 2].into_iter().for_each(|node| crew.folder(node, SNAPSHOTS).worsen(0, &DiskFault::Full));
+    Ok(())
+}
+
+/// The member that computes a new state has no room yet, and who waits for it is cut off meanwhile.
+pub(super) fn asker_cut(crew: &mut Crew) -> Outcome {
+    only_archives(crew)?;
     let first = crew.has_begun(1, tally::open(crew.log(1), LENIENT))?;
     crew.world.run_for(WATCH)?;
     let time = crew.case([WATCH, MINUTE]);
@@ -189,6 +196,29 @@ pub(super) fn useless(crew: &mut Crew) -> Outcome {
     inherits(crew, NEW)?;
     crew.world.run_for(4 * WATCH)?;
     crew.compute(&[1], NEW)?;
+    gives_up(crew)
+}
+
+/// The same beside a learner whose disk hangs. That has its two minutes once.
+pub(super) fn useless_and_hanging(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.compute(&[1, SPARE], NEW)?;
+    ruin(crew, |crew| {
+        crew.agree(&[1, SPARE], &[])?;
+        crew.closes(SPARE)?;
+        crew.damages(SPARE, &Kind::Marked.record(0))
+    })?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.world.run_for(4 * WATCH)?;
+    crew.compute(&[1, SPARE], NEW)?;
+    [SNAPSHOTS, STATE].into_iter().for_each(|which| crew.folder(SPARE, which).stall());
+    crew.patience = 3 * MINUTE;
+    gives_up(crew)
+}
+
+/// Member 2 gets the snapshot, too. The older program of member 3 finds no other.
+fn gives_up(crew: &mut Crew) -> Outcome {
     crew.compute(&[2], NEW)?;
     if crew.case([false, true]) {
         crew.appends(1, Kind::Plain, 0)?;
@@ -222,4 +252,68 @@ pub(super) fn beside_hanging(crew: &mut Crew) -> Outcome {
         crew.holds("room: a full learner gets a snapshot", crew.world.now() < since + 5 * MINUTE)?;
     }
     Ok(())
+}
+
+/// It loses its power while it writes the snapshot, is soon back, and opens its state a second behind its log.
+pub(super) fn killed(crew: &mut Crew) -> Outcome {
+    inherits(crew, LENIENT)?;
+    crew.elects(3)?;
+    let (after, away) = crew.case([(ms(10_000), ms(3_000)), (ms(4_500), ms(0))]);
+    gets_it(crew, 2, |crew| {
+        crew.world.run_for(ms(1_200))?;
+        crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(5_000)));
+        crew.compute(&[1], LENIENT)?;
+        crew.world.run_for(after)?;
+        restarts(crew, away, ms(1_000))
+    })
+}
+
+/// The same for a new state, of which no majority knows.
+pub(super) fn killed_early(crew: &mut Crew) -> Outcome {
+    only_archives(crew)?;
+    let _first = crew.has_begun(1, tally::open(crew.log(1), LENIENT))?;
+    crew.world.run_for(WATCH)?;
+    let pause = crew.case([ms(500), ms(0)]);
+    gets_it(crew, 3, |crew| {
+        crew.world.run_for(WATCH)?;
+        restarts(crew, ms(2_000), pause)
+    })
+}
+
+/// Member 1 is killed, stays `away`, and opens its state a `pause` behind its log. Disks are sound by then.
+fn restarts(crew: &mut Crew, away: Duration, pause: Duration) -> Outcome {
+    crew.kills(1);
+    crew.folder(1, SNAPSHOTS).mend(0);
+    crew.world.run_for(away)?;
+    crew.open(&[1])?;
+    crew.world.run_for(pause)?;
+    crew.folder(2, SNAPSHOTS).mend(0);
+    crew.compute(&[1], LENIENT)
+}
+
+/// Snapshots are held back for a learner that hangs, and the log never rests. Not the one that the older program waits for.
+pub(super) fn taken_back(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[1], NEW)?;
+    crew.trim(&VOTERS)?;
+    crew.folder(SPARE, RECORDS).stall();
+    for _ in 0..crew.case([16, 20]) {
+        crew.floods(1)?;
+        crew.world.run_for(ms(4_500))?;
+    }
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    let (call, end) = (crew.has_begun(1, tally::open(crew.log(1), OLD))?, crew.world.now() + 2 * MINUTE);
+    loop {
+        if let Ok(state) = call.try_recv() {
+            return crew.equal("updated: the older program opens", state.map(drop), Ok(()));
+        }
+        crew.holds("updated: the older program opens", crew.world.now() < end)?;
+        crew.appends(2, Kind::Plain, 0)?;
+        crew.world.run_for(ms(3_000))?;
+    }
 }

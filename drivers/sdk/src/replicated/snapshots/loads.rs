@@ -120,7 +120,8 @@ impl Keeper {
         // A fold may ask for a snapshot that goes further than the log does. Then all say that they lag.
         let next = committed.max(self.group.end()).max(self.group.gone()) + 1;
         let exists = load.lacks.as_ref().is_some_and(|(positions, _)| positions.start < next);
-        let patience = (exists || net_proto::planted!(FutureAwaited)).then(|| self.patience.clone());
+        let mut patience = self.patience.clone();
+        patience.repeats = exists || net_proto::planted!(FutureAwaited);
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
                 if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>

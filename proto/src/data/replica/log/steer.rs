@@ -107,6 +107,8 @@ pub(super) struct Steering {
     /// and for the one that has left last, the term and until when the winner may be unheard.
     voted: Option<(u64, Instant)>,
     attempt: Option<Attempt>,
+    /// The last ones for other nodes.
+    earlier: Vec<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
     moves: Option<(u32, Instant)>,
@@ -365,15 +367,19 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // Records would wait for a whole round each time that it is asked for.
         let is_unfit = self.others.get(&node).is_some_and(|other| other.standing.is_unfit);
-        let before = self.steering.attempt.filter(|it| it.node == node && now.since(it.at) < REMEMBERED);
+        let Steering { attempt, earlier, .. } = &mut self.steering;
+        earlier.retain(|it| now.since(it.at) < REMEMBERED && !planted!(OneAttemptKept));
+        let before = attempt.iter().chain(&*earlier).find(|it| it.node == node).copied();
+        let before = before.filter(|it| now.since(it.at) < REMEMBERED);
         let (matched, tries) =
             (replica.lead.matched(&node), before.map_or(0, |it| it.tries.saturating_add(1)));
         // More time helps only a node that takes records.
         let is_stalled =
             before.is_some_and(|it| it.matched == matched) && matched < Some(replica.last().position);
         if !is_unfit && !is_stalled && replica.hand_over_again(now, node, tries, &mut self.out).is_ok() {
-            self.steering.attempt =
-                Some(Attempt { node, asker, at: now, matched, tries, is_over: false, term: None });
+            let new = Attempt { node, asker, at: now, matched, tries, is_over: false, term: None };
+            earlier.extend(attempt.replace(new));
+            earlier.retain(|it| it.node != node);
         }
     }
 
