@@ -143,7 +143,7 @@ fn a_state_that_has_skipped_the_record_is_not_passed_on() {
 }
 
 #[test]
-fn a_member_that_dies_while_it_is_asked_is_not_waited_for() {
+fn a_learner_that_dies_while_it_is_asked_is_waited_for_only_ten_seconds() {
     let (mut all, theirs) = only_voter::<Tally<false>>(3);
     all.open(1..3, |log| log.voters([id(0)]));
     members(&mut all, 0, &[1]);
@@ -154,6 +154,8 @@ fn a_member_that_dies_while_it_is_asked_is_not_waited_for() {
     assert!(opening.lock().unwrap().is_none(), "the snapshot is being written");
     std::mem::forget(theirs);
     all.crash(0);
+    all.run_for(secs(10));
+    assert!(opening.lock().unwrap().is_none(), "it may be back in a moment");
     all.run_for(secs(10));
     assert!(matches!(*opening.lock().unwrap(), Some(Err(FoldError::Gap { .. }))));
 }
@@ -266,7 +268,7 @@ fn with_a_cut() -> Result<u64, FoldError> {
     all.open([1], |log| log.learner());
     all.log(1);
     all.run_for(secs(15));
-    all.world.disk(0, OWN).delay_next(secs(8));
+    all.world.disk(0, SNAPSHOTS).delay_next(secs(8));
     let opening = begin_fold::<Tally<true>>(&mut all, 1);
     all.run_for(secs(1));
     assert!(opening.lock().unwrap().is_none());
@@ -288,7 +290,7 @@ fn a_voter_that_restarts_while_it_is_asked_is_asked_again() {
     all.open([1], |log| log.learner());
     all.log(1);
     all.run_for(secs(15));
-    all.world.disk(0, OWN).delay_next(secs(3));
+    all.world.disk(0, SNAPSHOTS).delay_next(secs(3));
     let opening = begin_fold::<Tally<true>>(&mut all, 1);
     all.run_for(secs(1));
     std::mem::forget(theirs);
