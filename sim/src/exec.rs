@@ -416,7 +416,7 @@ impl Exec {
         // Polled without the lock: tasks use timers, sockets and spawn.
         drop(state);
         let poll = || future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
-        let done = catch_unwind(AssertUnwindSafe(poll));
+        let done = crate::stage::turn_of(host, || catch_unwind(AssertUnwindSafe(poll)));
         state = self.state();
         state.running = outer;
         if let (Ok(false), Some(task)) = (&done, state.task(id)) {

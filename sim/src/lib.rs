@@ -29,6 +29,7 @@ mod grammar;
 mod guard;
 #[cfg(feature = "turmoil")]
 pub mod hosts;
+pub mod journal;
 pub mod keyed;
 pub mod marks;
 mod memo;

@@ -23,7 +23,7 @@ const SHORT: usize = 256;
 /// Bytes of the type, log, copy and term of such a frame (`docs/protocol/replica.md`).
 const RAFT_HEAD: usize = 25;
 
-/// What may be a batch, a vote, a call for votes or an ACK of a replicated log in a datagram: the type, two random numbers and a small one.
+/// What may be a frame of Raft in a datagram: the type, two random numbers and a small one.
 /// Other bytes that look so name no copy.
 pub(crate) fn raft_heads(data: &[u8]) -> impl Iterator<Item = Head<'_>> {
     let parts = match frames(data) {
@@ -80,7 +80,7 @@ impl<'a> Head<'a> {
 fn heads_in(part: &[u8]) -> Vec<Head<'_>> {
     let (mut heads, mut start) = (Vec::new(), 0);
     while let Some(it) = part.get(start..start + RAFT_HEAD) {
-        if let [1 | 2 | 4 | 5, .., 0, 0, 0, 0, 0, 0] = it {
+        if let [1..=8 | 29..=32, .., 0, 0, 0, 0, 0, 0] = it {
             heads.extend(Head::of(&part[start..]));
         }
         // Each byte of a run comes by here. One that is not 0 is among the last six of no head.

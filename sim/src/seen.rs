@@ -122,6 +122,17 @@ pub enum Seen<'a> {
         /// About what.
         value: u64,
     },
+    /// A task logs a warning or an error, and the simulator [listens](crate::journal::listen). For who wants [`Wants::NOTES`].
+    Logged {
+        /// On which machine.
+        node: u32,
+        /// Else it is a warning.
+        is_error: bool,
+        /// Its text.
+        message: &'a str,
+        /// What it has beside that, as `log=orders term=3`.
+        fields: &'a str,
+    },
 }
 
 /// Kinds of [`Seen`] that a checker looks at.
@@ -161,7 +172,7 @@ impl Seen<'_> {
             Self::Again { .. } => Wants::AGAIN,
             Self::Worked { .. } => Wants::WORKED,
             Self::Fault { .. } => Wants::FAULTS,
-            Self::Note { .. } => Wants::NOTES,
+            Self::Note { .. } | Self::Logged { .. } => Wants::NOTES,
         }
     }
 }

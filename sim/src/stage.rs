@@ -3,7 +3,7 @@
 //! Tasks must be `Send`, and checkers are not: while tasks run, the world's watch lies in a thread-local,
 //! where the onlookers of the nodes find it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use net_proto::node::Node;
 use net_proto::time::Duration;
@@ -23,6 +23,20 @@ pub(crate) struct Stage {
 
 thread_local! {
     static STAGE: RefCell<Option<Stage>> = const { RefCell::new(None) };
+    static RUNNING: Cell<Option<u32>> = const { Cell::new(None) };
+}
+
+/// Runs `f`, which gives a task of this machine its turn and does not panic.
+pub(crate) fn turn_of<R>(host: u32, f: impl FnOnce() -> R) -> R {
+    let outer = RUNNING.replace(Some(host));
+    let result = f();
+    RUNNING.set(outer);
+    result
+}
+
+/// The machine whose task has its turn; none while a checker looks at that.
+pub(crate) fn running() -> Option<u32> {
+    RUNNING.get().filter(|_| STAGE.with(|stage| stage.try_borrow_mut().is_ok()))
 }
 
 /// Runs `f`, which runs tasks; gives the watch back.

@@ -59,7 +59,7 @@ pub enum Item {
         id: u64,
         len: usize,
     },
-    /// A node's event or an application's command or note, in words.
+    /// A node's event or an application's command, note or warning, in words.
     Said {
         node: u32,
         text: String,
@@ -145,6 +145,10 @@ impl Record {
             Seen::Command { node, command } => Item::Said { node: *node, text: command_text(command) },
             Seen::Event { node, event } => Item::Said { node: *node, text: event_text(event) },
             Seen::Note { node, what, value } => Item::Said { node: *node, text: format!("{what} {value}") },
+            Seen::Logged { node, is_error, message, fields } => {
+                let level = if *is_error { "ERROR" } else { "WARN" };
+                Item::Said { node: *node, text: format!("{level} {message} {fields}") }
+            }
             Seen::Started { node, .. } => Item::Life { node: *node, begins: true },
             Seen::Stopped { node } => Item::Life { node: *node, begins: false },
             Seen::Fault { number, text, begins } => {

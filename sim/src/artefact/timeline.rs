@@ -62,7 +62,7 @@ const fn node_of(item: &Item) -> Option<u32> {
     }
 }
 
-/// The run as text, a line for each thing that happened. Where ciphers hide nothing, it has the votes and ACKs of replicated logs.
+/// The run as text, a line for each thing that happened. Where ciphers hide nothing, it has the frames of Raft, but for batches.
 pub fn text(record: &Record, options: &Options) -> String {
     let mut out = String::new();
     let _ = writeln!(out, "{}", options.title);

@@ -412,6 +412,17 @@ impl Plan {
         Self { time, faults, ..self.clone() }
     }
 
+    /// The faults that begin when its time is over, or name a node that it has not, or a link from a node to itself. A world passes over those, unless
+    /// its scenario goes on for longer or adds nodes.
+    pub fn in_vain(&self) -> impl Iterator<Item = &Fault> {
+        self.faults.iter().filter(|fault| {
+            let is_loop =
+                matches!(&fault.what, What::Link { from, to, .. } if from.single().is_some() && from == to);
+            let has_nodes = fault.what.renumber(&|node| (node < self.nodes).then_some(node)).is_some();
+            fault.at > self.time || is_loop || !has_nodes
+        })
+    }
+
     /// Nodes that faults name one by one, in rising order.
     pub fn named_nodes(&self) -> Vec<u32> {
         let mut all: Vec<u32> = self.faults.iter().flat_map(|f| f.what.names()).collect();

@@ -448,6 +448,17 @@ at 9s disk 3 slow 40ms for 1s
     }
 
     #[test]
+    fn faults_that_cannot_happen_are_named() {
+        let (sound, vain) = (
+            "at 1s crash 1\nat 0s cut 0<->1-9\nat 0s cut *->*\n",
+            "at 1.1s crash 1\nat 0s disk 2 full\nat 0s cut 1->1\nat 0s cut *->2-3\n",
+        );
+        let plan: Plan =
+            format!("net-sim plan 1\nscenario x\nseed 1\nnodes 2\ntime 1s\n{sound}{vain}").parse().unwrap();
+        assert_eq!(String::from_iter(plan.in_vain().map(|fault| format!("{fault}\n"))), vain);
+    }
+
+    #[test]
     fn what_is_wrong_is_said_with_its_line() {
         let head = "net-sim plan 1\nscenario x\nseed 1\nnodes 2\ntime 1s\n";
         for (bad, says) in [

@@ -155,6 +155,13 @@ fn load(args: &[String]) -> Result<(Plan, String), String> {
 fn replay(args: &[String]) -> Result<ExitCode, String> {
     let (plan, _) = load(args.get(..1).unwrap_or_default())?;
     note_panics();
+    net_sim::journal::listen();
+    for fault in plan.in_vain() {
+        eprintln!(
+            "`{fault}` may do nothing: the plan has {} nodes, from 0, and lasts {:?}",
+            plan.nodes, plan.time
+        );
+    }
     let outcome = match args.get(1) {
         None => live(&plan),
         Some(out) => {
