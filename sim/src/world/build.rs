@@ -49,7 +49,8 @@ impl World {
         F: Future<Output = ()> + Send + 'static,
     {
         let runtime = self.runtime(host);
-        self.places[host as usize].powered = true;
+        let p = &mut self.places[host as usize];
+        (p.powered, p.is_silent) = (true, false);
         self.exec.spawn(host, "application", Box::pin(task(runtime)));
         self.push(self.now, host, Kind::Tasks);
     }
@@ -68,6 +69,11 @@ impl World {
             self.watch.see(self.now(), &Seen::Stopped { node });
         }
         self.owners.retain(|_, owner| *owner != Owner::Host(host));
+    }
+
+    /// A machine that has [crashed](Self::crash_host) does not answer that its sockets are gone, until a task starts there: as one without power.
+    pub fn keep_silent(&mut self, host: u32) {
+        self.places[host as usize].is_silent = true;
     }
 
     /// Lets all ready tasks run and takes out what they did. `turn`: only this machine may be called now.
@@ -161,6 +167,7 @@ impl World {
             plain: true,
             machine: false,
             powered: false,
+            is_silent: false,
         });
         place
     }

@@ -196,6 +196,8 @@ struct Place {
     machine: bool,
     /// Whether a machine's tasks run.
     powered: bool,
+    /// See [`World::keep_silent`].
+    is_silent: bool,
     /// Whether events go to `events` because there is no application.
     bare: bool,
     life: u32,

@@ -210,7 +210,7 @@ impl World {
     /// only its program had been killed.
     fn bounce(&mut self, packet: &Packet) {
         let p = &self.places[packet.to as usize];
-        let is_in_sight = p.nat.is_none() && p.public.is_none();
+        let is_in_sight = p.nat.is_none() && p.public.is_none() && !p.is_silent;
         let asks = |from: &u32| self.places[*from as usize].machine && self.exec.heeds_vacancies(*from);
         let Some(from) = packet.from.filter(|from| is_in_sight && asks(from)) else { return };
         let way = self.way(packet.to, from);

@@ -180,11 +180,40 @@ async fn is_restored<F: Fold>(log: &Log, progress: &Progress) -> Result<bool, Lo
             return Ok(true);
         }
     }
-    let unreadable: Vec<_> = progress.skipped().filter(|skipped| skipped.is_unreadable()).collect();
-    for skipped in unreadable.into_iter().rev().take(RETRIED) {
-        let first = skipped.positions.start;
-        let is_read = |entry: &Entry| matches!(entry, Entry::Record(record) if reads::<F>(&record.value));
-        if finds(log, first..first + 1, is_read).await? {
+    reads_any::<F>(log, unreadable(progress).collect()).await
+}
+
+/// Whether to go on from the state with `theirs` would cost the one with `own` a record. Its log has lost those from `lost` on.
+pub(super) async fn costs<F: Fold>(log: &Log, own: &Progress, theirs: &Progress, lost: u64) -> bool {
+    if Losses::of(theirs).exceeds(&Losses::of(own), lost) {
+        return true;
+    }
+    let unread = Vec::from_iter(unreadable(theirs).filter(|_| !net_proto::planted!(UnreadUncounted)));
+    if unread.iter().any(|it| own.outcome(it.start) == Outcome::Applied) {
+        return true;
+    }
+    let ahead = unread.into_iter().map(|it| it.start.max(own.next())..it.end).filter(|it| !it.is_empty());
+    let ahead = Vec::from_iter(ahead);
+    let reads = async {
+        // Its copy may still catch up.
+        if let Some(last) = ahead.last() {
+            log.tail(Start::At(last.end - 1)).next().await?;
+        }
+        reads_any::<F>(log, ahead).await
+    };
+    rt::timeout(SEARCH, reads).await.is_ok_and(|reads| reads == Ok(true))
+}
+
+/// The records that a state could not read.
+fn unreadable(progress: &Progress) -> impl Iterator<Item = Range<u64>> {
+    progress.skipped().filter(|it| it.is_unreadable()).map(|it| it.positions.clone())
+}
+
+/// Whether this program reads the first record that the log has of one of the last of these ranges.
+async fn reads_any<F: Fold>(log: &Log, ranges: Vec<Range<u64>>) -> Result<bool, LogError> {
+    for positions in ranges.into_iter().rev().take(RETRIED) {
+        let first = first_in(log, positions, |entry| matches!(entry, Entry::Record(_))).await?;
+        if matches!(first, Some(Entry::Record(record)) if reads::<F>(&record.value)) {
             return Ok(true);
         }
     }
@@ -193,6 +222,15 @@ async fn is_restored<F: Fold>(log: &Log, progress: &Progress) -> Result<bool, Lo
 
 /// Whether the log has such an entry at these positions, which are all durable.
 async fn finds(log: &Log, positions: Range<u64>, is_it: impl Fn(&Entry) -> bool) -> Result<bool, LogError> {
+    Ok(first_in(log, positions, is_it).await?.is_some())
+}
+
+/// The first such one.
+async fn first_in(
+    log: &Log,
+    positions: Range<u64>,
+    is_it: impl Fn(&Entry) -> bool,
+) -> Result<Option<Entry>, LogError> {
     let (mut tail, mut next) = (log.tail(Start::At(positions.start)), positions.start);
     // They may end with records that no reader sees.
     while next < positions.end && next <= log.last() {
@@ -208,8 +246,8 @@ async fn finds(log: &Log, positions: Range<u64>, is_it: impl Fn(&Entry) -> bool)
             }
         };
         if first < positions.end && is_it(&entry) {
-            return Ok(true);
+            return Ok(Some(entry));
         }
     }
-    Ok(false)
+    Ok(None)
 }

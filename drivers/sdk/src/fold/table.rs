@@ -101,7 +101,11 @@ impl<K: Clone + Ord, V: Row> Table<K, V> {
             self.found.insert((index, At::Key(key.clone())), row.clone());
         }
         self.rows.insert(key, row);
-        self.changed = CHANGES.fetch_add(1, Relaxed);
+        self.changed = if net_proto::planted!(ChangesPerTable) {
+            self.changed + 1
+        } else {
+            CHANGES.fetch_add(1, Relaxed)
+        };
         old
     }
 

@@ -21,6 +21,8 @@ use super::programs::{Programs, Question};
 use super::settings::Settings;
 use crate::rt;
 
+/// So long after a log was opened, its program has the time to open the folds that were open when it ended.
+pub(crate) const GRACE: Duration = Duration::from_secs(60);
 /// After so long an opening tries again what the disk has refused.
 const AGAIN: Duration = Duration::from_millis(500);
 /// So long a fold that is to be forgotten may take to close on a member, and a member to say that it has not opened it. This copy may
@@ -44,8 +46,6 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
-    /// The channel gets something if this member runs no greater version of it, and is not about to; else it is closed.
-    AtMost(Question, Sender<()>),
     /// It has this version, and cannot read the snapshot of a greater one. The channel gets something if another member says yes to
     /// [`Ask::Gives`]; else it is closed.
     Older(String, u8, Sender<()>),
@@ -114,6 +114,8 @@ pub(crate) struct Shelf {
     pub round: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
+    /// When the copy was opened.
+    pub opened: rt::Instant,
     /// How it is being opened, until that call returns; held while it waits.
     pub opener: Arc<async_lock::Mutex<Option<(Opening, Settings)>>>,
     /// By such a name: held by who appends its events.
@@ -140,6 +142,8 @@ pub(crate) struct Wish {
     pub name: String,
     /// Of records that no voter has any more.
     pub positions: Range<u64>,
+    /// They are damaged where it is asked from, and not trimmed.
+    pub are_damaged: bool,
     /// What the state that asks lacks already.
     pub lost: Losses,
     /// To close it says [`Made::No`].
@@ -312,6 +316,30 @@ impl Shelf {
         self.whole.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied().unwrap_or(0)
     }
 
+    /// Whether this member, `me`, runs no greater version of a fold, and is not about to. Like the next answer, that needs no disk.
+    pub fn runs_at_most(&self, me: EntityId, question: &Question) -> bool {
+        let Question { fold: name, version, committed } = question;
+        let (now, status) = (rt::now(), self.group.status());
+        let own = self.programs().version(name);
+        // A program opens its folds when its copy has caught up. One that is full may need the answer for that.
+        let is_ready =
+            status.is_current && status.committed >= *committed || status.is_full || status.is_jammed;
+        let is_awaited = status.voters().any(|it| it == me) && (now < self.opened + GRACE || !is_ready);
+        match own {
+            // It would make no snapshots for those that wait.
+            _ if self.every.is_none() => true,
+            Some(own) if own <= *version => true,
+            Some(_) if self.is_open(name) => false,
+            None if is_awaited => false,
+            _ => self.programs().stays_closed(now, name),
+        }
+    }
+
+    /// Whether this member has a state of this version to pass on.
+    pub fn can_give(&self, name: &str, version: u8) -> bool {
+        self.makes(name) && self.programs().can_give(name, version)
+    }
+
     /// Whether a fold here would make another snapshot in the place of one that is lost.
     pub fn makes(&self, name: &str) -> bool {
         self.every.is_some() && self.is_open(name)
@@ -480,13 +508,13 @@ impl Shelf {
     }
 
     /// See [`Wish`].
-    pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses) -> Made {
+    pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses, are_damaged: bool) -> Made {
         // A no does not wait for the disk.
-        if !self.is_open(name) && !self.is_whole(name) {
+        if !self.is_open(name) && !net_proto::planted!(BystanderAsked) {
             return Made::No;
         }
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Make(Wish { name: name.into(), positions, lost, answer }));
+        self.ask(Ask::Make(Wish { name: name.into(), positions, are_damaged, lost, answer }));
         answered.recv().await.unwrap_or(Made::No)
     }
 
@@ -498,7 +526,7 @@ impl Shelf {
             return true;
         }
         let is_short = || self.losses(name).exceeds(&Losses::default(), gone + 1);
-        self.make(name, 1..gone + 1, Losses::default()).await == Made::Yes || is_short()
+        self.make(name, 1..gone + 1, Losses::default(), false).await == Made::Yes || is_short()
     }
 
     /// Whether this copy and a majority of the voters could compute the fold from their disks.

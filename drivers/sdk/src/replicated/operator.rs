@@ -43,8 +43,8 @@ pub(super) enum Order {
     Prefer(Option<EntityId>),
     Members(Vec<EntityId>),
     Recover,
-    /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
-    Snapshot(String, Range<u64>, Losses),
+    /// A snapshot of this fold that has records at these positions, and lacks none before them but those; and whether they are damaged.
+    Snapshot(String, Range<u64>, Losses, bool),
     Version(Question),
     /// A snapshot of this fold in this version, as soon as no greater one runs.
     Older(String, u8),
@@ -144,8 +144,14 @@ impl RemoteLog {
 
     /// Has that node pass on a snapshot of this fold with records at these positions, for a state that has `lost` others. It refuses if its
     /// state cannot give one; with [`Self::STALLED`] if it may later.
-    pub(super) fn make_snapshot(&self, fold: &str, positions: &Range<u64>, lost: &Losses) -> Call<Status> {
-        self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone()))
+    pub(super) fn make_snapshot(
+        &self,
+        fold: &str,
+        positions: &Range<u64>,
+        lost: &Losses,
+        are_damaged: bool,
+    ) -> Call<Status> {
+        self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone(), are_damaged))
     }
 
     /// As [`ReplicatedLog::compare`] at that node. Give it a minute more for each member that may lag.
@@ -327,23 +333,30 @@ async fn obey(log: ReplicatedLog, by: EntityId, order: Order) -> Result<Answer, 
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
         Order::Version(question) => {
-            if !shelf.affirms(|answer| Ask::AtMost(question, answer)).await {
+            if net_proto::planted!(VersionBehindDisk) {
+                shelf.affirms(Ask::Flush).await;
+            }
+            if !shelf.runs_at_most(log.mesh.id(), &question) {
                 return Err(Refused::new("this node may run a newer version of that fold"));
             }
         }
         Order::Older(fold, version) => {
-            if !shelf.affirms(|answer| Ask::Gives(fold, version, answer)).await {
+            if !shelf.can_give(&fold, version)
+                || !shelf.affirms(|answer| Ask::Gives(fold, version, answer)).await
+            {
                 return Err(Refused::new("this node passes on no state of that version"));
             }
         }
-        Order::Snapshot(fold, positions, lost) => match shelf.make(&fold, positions, lost).await {
-            Made::Yes => {}
-            Made::NotNow => {
-                let why = "this node lags, or its disk has refused the snapshot: ask again";
-                return Err(Refused::with_status(RemoteLog::STALLED, why));
+        Order::Snapshot(fold, positions, lost, are_damaged) => {
+            match shelf.make(&fold, positions, lost, are_damaged).await {
+                Made::Yes => {}
+                Made::NotNow => {
+                    let why = "this node lags, or its disk has refused the snapshot: ask again";
+                    return Err(Refused::with_status(RemoteLog::STALLED, why));
+                }
+                Made::No => return Err(Refused::new("no state that is open on this node has that record")),
             }
-            Made::No => return Err(Refused::new("no state that is open on this node has that record")),
-        },
+        }
     }
     Ok(Answer::Status(log.status().into()))
 }

@@ -58,7 +58,8 @@ fn few<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Vec<u8>>, D::Error> {
         fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<Self::Value, A::Error> {
             let mut records = Vec::new();
             while let Some(record) = all.next_element()? {
-                records.extend((records.len() <= MAX_RUN as usize).then_some(record));
+                let most = MAX_RUN as usize - usize::from(net_proto::planted!(LastRecordDropped));
+                records.extend((records.len() <= most).then_some(record));
             }
             Ok(records)
         }

@@ -45,6 +45,8 @@ pub(super) struct Patience {
     rounds: Arc<Mutex<BTreeMap<String, (rt::Instant, Deadlines)>>>,
     /// Whether a member is asked again that has said "not now".
     pub repeats: bool,
+    /// Whether the records are damaged. Of two members that wait for each other, that decides who goes on.
+    pub are_damaged: bool,
 }
 
 type Deadlines = BTreeMap<EntityId, rt::Instant>;
@@ -180,8 +182,9 @@ async fn round(
     let others = group.status().members.into_iter().filter(|it| it.node != mesh.id());
     let asked = others.map(|MemberStatus { node, votes, .. }| {
         let deadline = patience.map(|_| deadlines.get(&node).copied().unwrap_or_else(|| rt::now() + MAKING));
-        let repeats = patience.is_some_and(|it| it.repeats);
-        let mut order = Order { mesh, group, member: node, wished, lost, deadline, repeats, is_slow: false };
+        let (repeats, are_damaged) = patience.map_or((false, false), |it| (it.repeats, it.are_damaged));
+        let mut order =
+            Order { mesh, group, member: node, wished, are_damaged, lost, deadline, repeats, is_slow: false };
         async move { (order.give(votes).await, order) }
     });
     let mut answers = Vec::new();
@@ -222,6 +225,7 @@ struct Order<'a> {
     group: &'a Group,
     member: EntityId,
     wished: (&'a str, &'a Range<u64>),
+    are_damaged: bool,
     lost: &'a Losses,
     /// Until then it is waited for,
     deadline: Option<rt::Instant>,
@@ -284,12 +288,12 @@ impl Order<'_> {
         let ((fold, positions), now) = (self.wished, rt::now());
         let time = self.deadline.map_or(MAKING, |deadline| deadline.max(now + SOON).since(now));
         let log = self.mesh.connect(self.member).await.map_err(|_| None)?.log(&self.group.name());
-        log.make_snapshot(fold, positions, self.lost).within(time).await.map(drop).map_err(|why| {
-            match why.cause() {
+        log.make_snapshot(fold, positions, self.lost, self.are_damaged).within(time).await.map(drop).map_err(
+            |why| match why.cause() {
                 Cause::Refused(status, _) => Some(*status),
                 _ => None,
-            }
-        })
+            },
+        )
     }
 }
 

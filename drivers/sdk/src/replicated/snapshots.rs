@@ -29,8 +29,7 @@ use super::store::{Listed, Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
-use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Made, Shelf, Unnoted, Wish};
+use crate::log::shelf::{Ask, GRACE, Made, Shelf, Unnoted, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
 use loads::Load;
@@ -44,8 +43,6 @@ const TRIES: u8 = 10;
 const STALL: Duration = Duration::from_secs(30);
 /// So long a fold has to replace a damaged snapshot, before others hear that there is none.
 const REMAKE: Duration = Duration::from_secs(30);
-/// So long after the log was opened, it keeps the records for the folds that were open when its program ended.
-const GRACE: Duration = Duration::from_secs(60);
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
@@ -64,6 +61,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         bytes,
         round,
         at_leader,
+        opened: mesh.rt().now(),
         opener: Arc::default(),
         turns,
         calls,
@@ -79,7 +77,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         group: group.clone(),
         shelf: shelf.clone(),
         mesh: mesh.clone(),
-        opened: mesh.rt().now(),
         tells,
         notes: BTreeMap::new(),
         held: BTreeMap::new(),
@@ -181,7 +178,6 @@ struct Keeper {
     group: Group,
     shelf: Shelf,
     mesh: Mesh,
-    opened: rt::Instant,
     tells: Sender<News>,
     /// By the name of the fold: its note, for all of which anything is durable;
     notes: BTreeMap<String, Note>,
@@ -502,11 +498,6 @@ impl Keeper {
             }
             Ask::Make(..) => {}
             Ask::Compare(name) => drop(rt::spawn(after_update(self.mesh.clone(), self.group.clone(), name))),
-            Ask::AtMost(question, answer) => {
-                if self.runs_at_most(&question) {
-                    _ = answer.try_send(());
-                }
-            }
             Ask::Older(name, version, answer) => {
                 let (mesh, shelf, order) =
                     (self.mesh.clone(), self.shelf.clone(), Order::Older(name, version));
@@ -517,7 +508,7 @@ impl Keeper {
                 }));
             }
             Ask::Gives(name, version, answer) => {
-                if self.shelf.makes(&name) && self.shelf.programs().can_give(&name, version) {
+                if self.shelf.can_give(&name, version) {
                     _ = answer.try_send(());
                     let is_held = self.origin(&name).await.is_some_and(|it| it.version == version);
                     if !is_held || self.group.newer_elsewhere(&name).is_some() {
@@ -727,27 +718,6 @@ impl Keeper {
         }
     }
 
-    /// See [`Ask::AtMost`].
-    fn runs_at_most(&self, question: &Question) -> bool {
-        let Question { fold: name, version, committed } = question;
-        let (now, status) = (rt::now(), self.group.status());
-        let own = self.shelf.programs().version(name);
-        // A program opens its folds when its copy has caught up. One that is full may need the answer for that.
-        let is_ready =
-            status.is_current && status.committed >= *committed || status.is_full || status.is_jammed;
-        let is_awaited =
-            status.voters().any(|it| it == self.mesh.id()) && (now < self.opened + GRACE || !is_ready);
-        match own {
-            // It would make no snapshots for those that wait.
-            _ if self.shelf.every.is_none() => true,
-            Some(own) if own <= *version => true,
-            Some(_) if self.shelf.is_open(name) => false,
-            None if is_awaited => false,
-            None if self.held(name).is_none() => true,
-            _ => self.shelf.programs().stays_closed(now, name),
-        }
-    }
-
     /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.
     async fn settle(&mut self) -> Result<(), StateError> {
         if !self.spares.is_empty() {
@@ -805,12 +775,12 @@ impl Keeper {
         self.refused(false);
         let (store, port, tells, wanted) =
             (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
-        let events = port.subscribe(EVENTS);
+        let (events, group) = (port.subscribe(EVENTS), self.group.clone());
         let on = On { port: port.clone(), shelf: events.number() };
         port.tell(Command::FetchUrgently { shelf: on.shelf, blob, from });
         let task = rt::spawn(async move {
             let has_moved = AtomicBool::new(false);
-            let taking = store.take(&wanted, &port, &events, &has_moved);
+            let taking = store.take(&wanted, &port, &events, &has_moved, || group.fetched());
             let taken = rt::first(taking, watch(&wanted, &has_moved, &tells)).await;
             let taken = taken.unwrap_or_else(|never| match never {});
             let list = taken.inspect_err(|why| {

@@ -238,13 +238,14 @@ impl Store {
     }
 
     /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: it is whole and durable, and can be
-    /// [kept](Self::keep). `has_moved` is set whenever a chunk comes, or one that was there is checked.
+    /// [kept](Self::keep). `has_moved` is set whenever a chunk comes, or one that was there is checked; `stored` is called for each that is written.
     pub async fn take(
         &self,
         saved: &Saved,
         port: &Port<Exchange>,
         events: &Events<Exchange>,
         has_moved: &AtomicBool,
+        stored: impl Fn(),
     ) -> Result<Option<List>, StateError> {
         let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
         while let Some(event) = events.next().await {
@@ -261,6 +262,7 @@ impl Store {
                         let write = StoreOp::Write { file: file.clone(), offset, data };
                         self.run([open(&file), write, StoreOp::Sync { file: file.clone() }]).await?;
                         has_moved.store(true, Ordering::Relaxed);
+                        stored();
                     }
                     // The exchange checks each before it counts.
                     let there =
@@ -274,6 +276,7 @@ impl Store {
                     ops.extend(list.places(item).map(|place| write(place.start)));
                     ops.push(StoreOp::Sync { file: file.clone() });
                     self.run(ops).await?;
+                    stored();
                     port.tell(Command::Stored { shelf, item, ok: true });
                 }
                 Event::Wanted { ticket, item, offset, len, .. } => {

@@ -87,9 +87,9 @@ pub(super) struct Desk {
     latest: u64,
     /// Position of the last record that readers see.
     pub(super) last: u64,
-    /// What the copy has set aside, and how many records those were when it last had a leader.
+    /// What the copy has set aside.
     aside: Vec<Run>,
-    warned: u64,
+    warned: changes::Warned,
     name: String,
     /// Which snapshots this copy should hold; which it does, with their bytes, if that is news; and whether those are to stay.
     offers: Offers,
@@ -100,6 +100,8 @@ pub(super) struct Desk {
     roll_calls: u64,
     /// Whether the disk refuses snapshots, if that is news.
     refused: Option<bool>,
+    /// A chunk of one has come.
+    has_fetched: bool,
     /// Snapshots that did not come.
     stalled: Vec<Saved>,
     /// The folds that are open here, if that is news; and those that other members have open.
@@ -222,7 +224,7 @@ impl Desk {
             });
         }
         let is_barrier = self.barriers.remove(&end);
-        if outcome != Outcome::Unknown {
+        if outcome != Outcome::Unknown || is_barrier && net_proto::planted!(UnknownDecides) {
             self.decided = end;
         } else if !is_barrier {
             let first = self.unknown.pop_if(|it| it.end == run.seq).map_or(run.seq, |it| it.start);
@@ -428,6 +430,11 @@ impl Group {
         self.tell(|desk| desk.refused = Some(is_refused));
     }
 
+    /// Another chunk of a snapshot is on the disk. Other members wait for a copy only while it gets on.
+    pub fn fetched(&self) {
+        self.tell(|desk| desk.has_fetched = true);
+    }
+
     /// The fetch of this snapshot has failed, or makes no progress: the copy is to offer another one if it can.
     pub fn stalled(&self, saved: Saved) {
         self.tell(|desk| desk.stalled.push(saved));
@@ -587,13 +594,14 @@ impl Log {
             latest: 0,
             last: 0,
             aside: Vec::new(),
-            warned: 0,
+            warned: changes::Warned::default(),
             offers: Offers::new(),
             saved: None,
             lends: false,
             standings: Standings::default(),
             roll_calls: 0,
             refused: None,
+            has_fetched: false,
             stalled: Vec::new(),
             open: None,
             open_elsewhere: Vec::new(),

@@ -333,7 +333,7 @@ impl Disk {
             write.after = write.after.min(last);
             write.kept.iter_mut().for_each(|kept| kept.take_back(last));
             let mut left = last - write.after;
-            self.queued -= in_memory(&write.runs);
+            self.queued -= if planted!(QueuedLeaks) { 0 } else { in_memory(&write.runs) };
             write.runs.retain_mut(|run| {
                 let count = left.min(run.len().into());
                 if (1..run.len().into()).contains(&count) {

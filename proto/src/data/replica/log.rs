@@ -13,6 +13,7 @@ mod feed;
 mod jam;
 mod join;
 mod latest;
+mod lease;
 mod mend;
 mod pull;
 mod steer;
@@ -41,7 +42,7 @@ use super::status::Status;
 use super::upkeep::Room;
 use super::writers::{Intake, Outbox, Outcome, Submission};
 use super::{Frame, In, Kept, Lineage, MAX_MEMBERS, Out, Replica, Say, Site};
-use crate::codec::Wire;
+use crate::codec::{DecodeError, Wire};
 use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
@@ -110,6 +111,8 @@ pub enum Told {
     Lends(bool),
     /// It may have forgotten what it promised, and goes on as a new copy: without a vote until it has caught up.
     Renewed,
+    /// It has ignored a message of this node.
+    Unreadable(EntityId, DecodeError),
 }
 
 /// Another node that has the log open.
@@ -146,6 +149,8 @@ struct Other {
     /// Whether it leads, and its snapshots name all folds; and what it was told of this copy.
     has_noted: bool,
     told_noted: bool,
+    /// It has just said HEADWAY.
+    gets_on: bool,
     /// The positions of its records, if it keeps everything.
     extent: Extent,
     /// See [`Holds`](super::Holds).
@@ -404,10 +409,11 @@ impl Replicated {
                 let input = if other.is_silent { In::Silent(node) } else { In::Back(node) };
                 self.raft(now, input);
             }
-            // A newer version may say more.
-            Link::Came(bytes) => {
-                Message::decode_exact(&bytes).into_iter().for_each(|it| self.came(now, node, it))
-            }
+            Link::Came(bytes) => match Message::decode_exact(&bytes) {
+                Ok(message) => self.came(now, node, message),
+                // A newer version may say more.
+                Err(why) => self.told.push_back(Told::Unreadable(node, why)),
+            },
         }
         self.settle(now);
     }
@@ -691,6 +697,7 @@ impl Replicated {
                 other.lacks = (lacks, gap);
                 self.trimming.snapshots.hear_gap(from, gap);
             }
+            Message::Headway => other.gets_on = true,
             Message::Noted(has_all) => other.has_noted = has_all,
             Message::Grants(count) => other.standing.heard_grants = count,
             Message::Archive(ranges) => other.extent = Extent(ranges),

@@ -42,6 +42,7 @@ const COPY: u8 = 28;
 const GRANTED: u8 = 33;
 const GRANTS: u8 = 34;
 const NOTED: u8 = 35;
+const HEADWAY: u8 = 36;
 
 /// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it is [granted](Message::Granted).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +101,8 @@ pub enum Message {
     Lacks(bool, u64),
     /// From a leader: whether it has heard of all folds that a majority of the voters may hold, and holds them too. Whenever that changes.
     Noted(bool),
+    /// The sender gets on with a snapshot or with its records, so it is worth waiting for. At most each 10 s.
+    Headway,
     /// The sender keeps everything, and has the records at these positions; the last range has no end. Before the first HELLO, and whenever
     /// that changes.
     Archive(Vec<Range<u64>>),
@@ -147,6 +150,7 @@ impl Wire for Message {
             COPY => Self::Copy(r.u64("copy")?),
             HANGS => Self::Hangs(flag(r)?),
             NOTED => Self::Noted(flag(r)?),
+            HEADWAY => Self::Headway,
             STARVED => Self::Starved(flag(r)?),
             LACKS => Self::Lacks(flag(r)?, number(r, "gap")?),
             ARCHIVE => {
@@ -221,6 +225,7 @@ impl Wire for Message {
                 w.put(&[SITE, u8::from(*is_learner) | u8::from(*is_near) << 1])?;
                 w.bytes(zone.as_bytes())
             }
+            Self::Distance(None) if planted!(UnfitUnreadable) => w.put(&[DISTANCE, 0]),
             Self::Distance(distance) => {
                 w.u8(DISTANCE)?;
                 distance.iter().try_for_each(|time| w.u32(time.as_micros().try_into().unwrap_or(u32::MAX)))
@@ -229,6 +234,7 @@ impl Wire for Message {
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
             Self::Noted(has_all) => w.put(&[NOTED, u8::from(*has_all)]),
+            Self::Headway => w.u8(HEADWAY),
             Self::Lacks(lacks, gap) => w.put(&[LACKS, u8::from(*lacks)]).and_then(|()| w.u64(*gap)),
             Self::Archive(ranges) => {
                 w.u8(ARCHIVE)?;
@@ -292,7 +298,7 @@ const SAMPLE: Stamp = Stamp { number: 0x44, term: 5, grants: 2 };
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 14] {
+pub fn steering_samples() -> [(&'static str, Message); 15] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
@@ -309,6 +315,7 @@ pub fn steering_samples() -> [(&'static str, Message); 14] {
         ("GRANTED", Message::Granted(0x44, 5)),
         ("GRANTS", Message::Grants(3)),
         ("NOTED", Message::Noted(true)),
+        ("HEADWAY", Message::Headway),
     ]
 }
 

@@ -817,6 +817,25 @@ mod tests {
     }
 
     #[test]
+    fn the_pause_before_a_new_lane_is_short_again_after_one_has_worked() {
+        let (now, peer, node) = (Instant::ZERO, forge::peer(1, 1), EntityId([2; 32]));
+        let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+        plane.handle(now, In::Up(peer, node, Incarnation { epoch: 1, random: 0 }));
+        plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
+        plane.command(now, Command::Want { seat: 1, nodes: [node].into() });
+        for (number, works, factor) in [(0, false, 1), (1, false, 2), (2, false, 4), (3, true, 1)] {
+            let lane = forge::lane(number, 0, KIND);
+            plane.handle(now, In::Opened(peer, lane, b"\x0corders"));
+            if works {
+                assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
+            }
+            plane.handle(now, In::Closed(lane, Ended::ByPeer(OVER)));
+            heard(&mut plane, &mut here);
+            assert_eq!(plane.poll_timeout(), Some((now + RETRY * factor, Reason::Plane)));
+        }
+    }
+
+    #[test]
     fn a_node_that_closes_the_lane_without_a_name_gets_another_one_while_it_is_not_heard() {
         let (now, peer) = (Instant::ZERO, forge::peer(1, 1));
         let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());

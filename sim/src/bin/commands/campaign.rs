@@ -142,8 +142,10 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
         missing.extend(required.into_iter().filter(|name| !reached(name)).map(|n| format!("mark {n}")));
     }
     missing.iter().for_each(|what| println!("never reached: {what}"));
+    let unreached =
+        if missing.is_empty() { String::new() } else { format!(", {} never reached", missing.len()) };
     println!(
-        "{tried} seeds from {from}, {failed} failed; {:.1} node-hours of plans in {:.0} s",
+        "{tried} seeds from {from}, {failed} failed{unreached}; {:.1} node-hours of plans in {:.0} s",
         simulated.as_secs_f64() / 3_600.0,
         took.as_secs_f64()
     );
@@ -168,8 +170,9 @@ pub fn traces(args: &[String]) -> Result<ExitCode, String> {
             world.run_for(Duration::from_secs(3)).map_err(|failure| format!("seed {seed}: {failure}"))?;
             println!("{seed} sdk {:016x}", world.trace());
         }
+        // Odd and even seeds have different cases of a drill.
         let of_logs = SCENARIOS.iter().filter(|it| ["replicas", "runbook", "rush"].contains(&it.0));
-        for (name, nodes, _) in of_logs.filter(|_| seed % 20 == 19) {
+        for (name, nodes, _) in of_logs.filter(|_| matches!(seed % 40, 19 | 38)) {
             let plan = Plan::random(seed, &scenario::swarm(name, *nodes, Duration::from_secs(4)).at_most(20));
             let trace = live(&plan).map_err(|failure| format!("seed {seed}: {failure}"))?;
             println!("{seed} {name} {trace:016x}");

@@ -17,7 +17,7 @@ use super::verify::verify;
 use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::fleet::identity;
-use crate::grammar::replicas::{chatter, outages, promises};
+use crate::grammar::replicas::{chatter, complaints, outages, promises};
 use crate::grammar::work::ms;
 use crate::keyed::{Domain, Rng};
 use crate::null::Null;
@@ -94,6 +94,7 @@ impl Crew {
         let mut world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
         promises::watch(&mut world);
         chatter::watch(&mut world);
+        complaints::watch(&mut world);
         outages::guard(&mut world, |_, disk| disk.injured() == 0 && !disk.is_altered());
         world.make_disks_spiteful();
         world.preempt("net log");
@@ -158,6 +159,11 @@ impl Crew {
             ));
         }
         lines.join("\n")
+    }
+
+    /// The machines that have the log open, and how each stands.
+    pub fn members(&self) -> Vec<(u32, Status)> {
+        self.programs.iter().filter_map(|(node, it)| Some((*node, it.log.as_ref()?.status()))).collect()
     }
 
     /// With the numbers of machines in the place of their ids.
@@ -358,6 +364,7 @@ impl Crew {
     pub fn kills(&mut self, node: u32) {
         self.notes(format!("{node} loses its power"));
         self.crashes(node);
+        self.world.keep_silent(node);
     }
 
     /// Its machine goes on, so its next program finds writes that are not synced.

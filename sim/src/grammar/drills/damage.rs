@@ -10,7 +10,7 @@ use super::tally::{self, Kind, LENIENT, NEW, OLD, Tally};
 use crate::plan::DiskFault;
 
 /// The voters lose a record in the middle, and its position is the answer.
-pub(super) fn ruin(crew: &mut Crew, meanwhile: fn(&mut Crew) -> Outcome) -> Outcome<u64> {
+pub(super) fn ruin(crew: &mut Crew, meanwhile: impl FnOnce(&mut Crew) -> Outcome) -> Outcome<u64> {
     crew.appends(1, Kind::Plain, 0)?;
     crew.world.run_for(WATCH / 8)?;
     let position = crew.appends(1, Kind::Marked, 0)?;

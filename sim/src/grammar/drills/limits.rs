@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use net_proto::bus::mesh::Why;
+use net_proto::log::MAX_RUN;
 use net_proto::replica::plane::BACKLOG;
 use net_sdk::log::Status;
 use net_sdk::{ChannelError, FoldError, LogError};
@@ -308,4 +309,23 @@ pub(super) fn soak(crew: &mut Crew) -> Outcome {
         })?;
     }
     crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+/// As many records as one call takes, one less and one more; at a member, or from a node that is none.
+pub(super) fn counts(crew: &mut Crew) -> Outcome {
+    let (most, is_remote) = (u64::from(MAX_RUN), crew.case([true, false]));
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    for count in [most - 1, most, most + 1] {
+        let (before, log, remote) = (crew.appends(1, Kind::Plain, 0)?, crew.log(1), crew.remote(1)?);
+        let records = vec![[7]; count as usize];
+        let is_taken = if is_remote {
+            crew.on(DESK, "served: a call ends", async move { remote.append_all(&records).await.is_ok() })?
+        } else {
+            crew.on(1, "served: a call ends", async move { log.append_all(&records)?.await })?.is_ok()
+        };
+        let (found, due) =
+            ((is_taken, crew.latest(1)? - before), (count <= most, if count <= most { count } else { 0 }));
+        crew.equal("whole: a call has all its records, or is refused", found, due)?;
+    }
+    Ok(())
 }

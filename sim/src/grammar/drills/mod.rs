@@ -3,6 +3,7 @@
 //!
 //! The seed draws the ids, the times of links and disks, who leads, and whether a member that stops closes its log, is killed or loses its power.
 
+mod again;
 mod appends;
 mod copies;
 mod crew;
@@ -22,12 +23,14 @@ mod readers;
 mod remains;
 mod reopened;
 mod returns;
+mod rivals;
 mod room;
 mod shift;
 mod spoiled;
 mod stalls;
 mod standby;
 mod states;
+mod stuck;
 mod sweeps;
 mod takeovers;
 mod tally;
@@ -338,6 +341,29 @@ const ALL: &[(&str, Drill)] = &[
     ("an update is taken back beside a learner that hangs", patience::taken_back),
     ("two voters are to lead that take no records", leaders::two_in_vain),
     ("a snapshot is of no use, and a learner hangs", patience::useless_and_hanging),
+    ("an update is taken back at a leader that waits for a learner which hangs", stuck::taken_back),
+    ("a learner is full beside one that hangs, and records trickle in", stuck::beside_hanging),
+    ("a voter that hangs is replaced by one with a small disk", stuck::replaced),
+    ("two states wait for different records that are lost", rivals::two_lost),
+    ("only a leader that waits for a learner which hangs has the old state", stuck::given_back),
+    ("the only state with a lost record cannot read others", rivals::one_for_many),
+    ("a learner hangs that only holds a snapshot of the state", rivals::bystander),
+    ("large records are replaced again and again", again::worn),
+    ("calls are under way at a member that misses records", again::overtaken),
+    ("each kind of record follows each other one", again::pairs),
+    ("a watched table goes on from two snapshots", again::watched),
+    ("a follower restarts behind a list of members", again::last_list),
+    ("a call has as many records as it may, or one more", limits::counts),
+    ("a learner is full beside one that cannot say what is wrong", stuck::beside_mute),
+    ("a member takes minutes for a snapshot under load", stuck::slow),
+    (
+        "an update is taken back beside a learner that computes nothing, and hangs",
+        stuck::back_beside_bystander,
+    ),
+    ("a voter steps aside whose snapshot nobody can fetch", stuck::spare),
+    ("one state lacks trimmed records, and another one damaged ones", rivals::mutual),
+    ("no state could read the record that is lost", rivals::first_of_row),
+    ("a state meets a lost record while its copy catches up", rivals::lagging),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -358,6 +384,7 @@ pub(super) fn required() -> impl Iterator<Item = &'static str> {
         deposed::UNAWARE,
         founding::ONLY_NOTED,
         latest::OLD_ECHO,
+        again::REOPENED,
     ])
 }
 
@@ -370,7 +397,8 @@ pub(super) const fn name(turn: u64) -> &'static str {
 pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
     let (name, drill) = ALL[(turn / 2) as usize];
     let mut crew = Crew::new(seed, turn % 2);
-    let ended = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end());
+    let ended = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| again::aftermath(&mut crew));
+    let ended = ended.and_then(|()| crew.world.at_end());
     if let Err(failure) = promises::audit(&crew.world, ended) {
         let what = format!("{} (in the drill: {name})\n{}", failure.what, crew.report());
         return Err(Failure { what, ..failure });

@@ -301,13 +301,14 @@ pub(super) fn taken_back(crew: &mut Crew) -> Outcome {
     crew.install(&[1], NEW)?;
     crew.trim(&VOTERS)?;
     crew.folder(SPARE, RECORDS).stall();
-    for _ in 0..crew.case([16, 20]) {
-        crew.floods(1)?;
-        crew.world.run_for(ms(4_500))?;
+    // Each pause doubles the one that ends the next wait.
+    for pause in [1_500, 2_500, 4_500, 0] {
+        (0..crew.case([6, 8])).try_for_each(|_| crew.floods(1))?;
+        crew.world.run_for(ms(pause))?;
     }
     crew.closes(1)?;
     crew.open(&[1])?;
-    let (call, end) = (crew.has_begun(1, tally::open(crew.log(1), OLD))?, crew.world.now() + 2 * MINUTE);
+    let (call, end) = (crew.has_begun(1, tally::open(crew.log(1), OLD))?, crew.world.now() + PATIENCE);
     loop {
         if let Ok(state) = call.try_recv() {
             return crew.equal("updated: the older program opens", state.map(drop), Ok(()));

@@ -11,6 +11,7 @@ mod annex;
 mod archive;
 pub(super) mod chatter;
 mod commits;
+pub(super) mod complaints;
 mod disks;
 mod errands;
 mod faults;
@@ -96,6 +97,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     fleet.world().check(Honest);
     promises::watch(fleet.world());
     chatter::watch(fleet.world());
+    complaints::watch(fleet.world());
     fleet.world().make_disks_spiteful();
     let (its_work, its_truth) = (work.clone(), truth.clone());
     fleet.spawn_all(move |seat| ((), User::new(&its_work, &its_truth, seat).live()));

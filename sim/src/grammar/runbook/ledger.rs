@@ -51,7 +51,8 @@ impl<const VERSION: u8> Fold for Ledger<VERSION> {
 async fn entries<const V: u8>(fold: &Folded<Ledger<V>>, position: u64) -> Result<Vec<(u64, u64)>, FoldError> {
     let state = fold.through(position).await?;
     let applied = state.0.iter().map(|(position, it)| (*position, it - u64::from(V)));
-    let refused = state.skipped().filter_map(|it| Some((it.positions.start, it.why.parse().ok()?)));
+    let ranges = state.skipped().filter_map(|it| Some((it.positions.clone(), it.why.parse::<u64>().ok()?)));
+    let refused = ranges.flat_map(|(positions, number)| positions.map(move |position| (position, number)));
     let mut all = Vec::from_iter(applied);
     for entry in refused {
         all.insert(all.partition_point(|it| *it < entry), entry);

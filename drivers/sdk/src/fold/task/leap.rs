@@ -8,7 +8,6 @@ use net_proto::fold::{Pace, Progress, Snapshot};
 use super::{AGAIN, Batch, Stop, Task, can_miss, state};
 use crate::fold::files::Label;
 use crate::fold::{Fold, files, restored};
-use crate::log::losses::Losses;
 use crate::log::shelf::{Ask, Shelf};
 use crate::log::{Entry, Gone, Log, LogError, Start};
 use crate::rt;
@@ -31,19 +30,16 @@ impl<F: Fold> Task<F> {
         // If it can go on by itself, it does not give up one record for another.
         let own = {
             let held = self.now.read_arc().await;
-            (why == Gone::Damaged && can_miss(&held.state, positions, why))
-                .then(|| Losses::of(&held.progress))
+            (why == Gone::Damaged && can_miss(&held.state, positions, why)).then(|| held.progress.clone())
         };
-        let is_worse = |theirs: &Progress| {
-            own.as_ref().is_some_and(|own| Losses::of(theirs).exceeds(own, positions.start))
-        };
+        let own = own.as_ref().map(|own| (own, positions.start));
         let found = async {
             loop {
                 let number = shelf.group.status().log;
-                let mut found = load::<F>(shelf, (positions.clone(), why), &is_worse).await;
+                let mut found = load::<F>(log, shelf, (positions.clone(), why), own).await;
                 // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
                 if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
-                    found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
+                    found = load(log, shelf, (through + 1..through + 2, why), own).await;
                 }
                 let (mut in_vain, mut pause) = (0, PAUSES.0);
                 while in_vain < IN_VAIN
@@ -60,7 +56,7 @@ impl<F: Fold> Task<F> {
                     in_vain = if will_come && self.shared.news().now.is_none() { 0 } else { in_vain + 1 };
                     rt::sleep(pause).await;
                     pause = PAUSES.1.min(pause * 2);
-                    found = load(shelf, (positions.clone(), why), &is_worse).await;
+                    found = load(log, shelf, (positions.clone(), why), own).await;
                 }
                 shelf.programs().set_short(F::NAME, false);
                 if let Err(label) = &found {
@@ -123,15 +119,18 @@ async fn reach<F: Fold>(
 }
 
 /// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that
-/// `is_worse` than what it has.
+/// [costs](restored::costs) a record to its `own` state, which could go on without those from that position.
 async fn load<F: Fold>(
+    log: &Log,
     shelf: &Shelf,
     lacks: (Range<u64>, Gone),
-    is_worse: impl Fn(&Progress) -> bool,
+    own: Option<(&Progress, u64)>,
 ) -> Result<(F, Progress, u64), Option<Label>> {
     let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
     let label = Some(Label::of(&snapshot));
-    if is_worse(&snapshot.progress) {
+    if let Some((own, lost)) = own
+        && restored::costs::<F>(log, own, &snapshot.progress, lost).await
+    {
         return Err(label);
     }
     if restored::may_lack::<F>(&snapshot) {

@@ -37,9 +37,17 @@ impl Load {
         (*why == Gone::Expired && counts).then(|| lateness(positions))
     }
 
-    /// Whether that member may be waiting for this one, too. Of two late folds the one that is less so goes on, and the other one waits.
+    /// Whether that member may be waiting for this one, too. Of two late folds the one that is less so goes on, and the other one waits;
+    /// of two that lack damaged records, the one that has come further; and such a one before a late one.
     pub fn refuses(&self, wish: &Wish) -> bool {
-        self.lacks.is_some() && self.lateness().is_none_or(|own| own >= lateness(&wish.positions))
+        match &self.lacks {
+            None => false,
+            Some((own, Gone::Damaged)) => {
+                own.start < wish.positions.end || net_proto::planted!(LaterLossRefuses)
+            }
+            Some(_) if wish.are_damaged && !net_proto::planted!(WaitsMixed) => true,
+            Some(_) => self.lateness().is_none_or(|own| own >= lateness(&wish.positions)),
+        }
     }
 }
 
@@ -122,6 +130,7 @@ impl Keeper {
         let exists = load.lacks.as_ref().is_some_and(|(positions, _)| positions.start < next);
         let mut patience = self.patience.clone();
         patience.repeats = exists || net_proto::planted!(FutureAwaited);
+        patience.are_damaged = matches!(load.lacks, Some((_, Gone::Damaged)));
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
                 if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>
@@ -152,7 +161,7 @@ impl Keeper {
         // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
         // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
         let awaits_learner = || {
-            rt::now() < self.opened + LEARNERS
+            rt::now() < self.shelf.opened + LEARNERS
                 && self
                     .group
                     .status()
@@ -173,7 +182,7 @@ mod tests {
     fn waits_for(own: Range<u64>, positions: Range<u64>) -> bool {
         let load = Load::new("count".into(), Some((own, Gone::Expired)), async_channel::bounded(1).0);
         let (lost, answer) = (Losses::default(), async_channel::bounded(1).0);
-        load.refuses(&Wish { name: "count".into(), positions, lost, answer })
+        load.refuses(&Wish { name: "count".into(), positions, are_damaged: false, lost, answer })
     }
 
     #[test]

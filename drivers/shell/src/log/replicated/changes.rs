@@ -1,11 +1,15 @@
 //! What is worth a line when the status of a replicated log changes. It is found under the callers' lock, and logged without: a subscriber
 //! may write to the very disk that hangs.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 
 use net_proto::identity::EntityId;
 use net_proto::replica::{Stall, Status};
+
+/// So many ranges of damaged records are remembered.
+const RANGES: usize = 64;
 
 pub(super) struct Changes {
     is_full: bool,
@@ -18,16 +22,36 @@ pub(super) struct Changes {
     leader: Option<(EntityId, u64)>,
 }
 
+/// What needs no second line.
+#[derive(Debug, Default)]
+pub(super) struct Warned {
+    /// So many records were set aside when the copy was last current.
+    aside: u64,
+    /// The last [`RANGES`] that were found damaged: each reader that comes by finds them again.
+    damaged: VecDeque<Range<u64>>,
+}
+
+impl Warned {
+    fn is_new(&mut self, damaged: &Range<u64>) -> bool {
+        if self.damaged.contains(damaged) {
+            return false;
+        }
+        self.damaged.truncate(RANGES - 1);
+        self.damaged.push_front(damaged.clone());
+        true
+    }
+}
+
 impl Changes {
-    /// `warned` is how many records were set aside when the copy was last current.
-    pub fn between(before: &Status, now: &Status, warned: &mut u64) -> Self {
+    pub fn between(before: &Status, now: &Status, warned: &mut Warned) -> Self {
         let (stall, is_same_lead) = (now.stall(), (now.leader, now.term) == (before.leader, before.term));
         Self {
             is_full: stall == Some(Stall::Full) && !before.is_full,
             hangs: stall == Some(Stall::Hanging) && !before.is_hanging,
             unsure: now.unsure.saturating_sub(before.unsure),
-            aside: (now.is_current && mem::replace(warned, now.aside) < now.aside).then_some(now.aside),
-            damaged: now.damaged.first().filter(|_| before.damaged.is_empty()).cloned(),
+            aside: (now.is_current && mem::replace(&mut warned.aside, now.aside) < now.aside)
+                .then_some(now.aside),
+            damaged: now.damaged.first().filter(|it| before.damaged.is_empty() && warned.is_new(it)).cloned(),
             leader: now.leader.filter(|_| !is_same_lead).map(|leader| (leader, now.term)),
         }
     }

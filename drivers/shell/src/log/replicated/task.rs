@@ -1,6 +1,6 @@
 //! The task of a replicated log: it drives a [`Replicated`] between the callers, the storage and the node's plane.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ pub(super) struct Task {
     /// The weight of the messages that it has taken since it last told the plane.
     taken: u64,
     wanted: BTreeSet<EntityId>,
-    linked: BTreeSet<EntityId>,
+    /// Nodes with a link, and whether it has warned of a message on that.
+    linked: BTreeMap<EntityId, bool>,
     /// Wanted nodes with which it cannot talk for lack of a right, once it has warned of that.
     barred: BTreeSet<EntityId>,
     /// When a log that is being closed stops waiting for the others.
@@ -83,7 +84,7 @@ impl Task {
             seat: None,
             taken: 0,
             wanted: BTreeSet::new(),
-            linked: BTreeSet::new(),
+            linked: BTreeMap::new(),
             barred: BTreeSet::new(),
             until: None,
             asked: 0,
@@ -119,7 +120,7 @@ impl Task {
             self.count(&what);
             match what {
                 Link::Up(_) => {
-                    self.linked.insert(node);
+                    self.linked.insert(node, false);
                     self.barred.remove(&node);
                 }
                 Link::Barred | Link::Refuses => self.warn_of_right(node, what == Link::Refuses),
@@ -207,7 +208,7 @@ impl Task {
         if let Some(seat) = self.seat.take() {
             self.command(Command::Close { seat });
         }
-        for node in mem::take(&mut self.linked) {
+        for node in mem::take(&mut self.linked).into_keys() {
             self.copy.handle_link(self.shared.runtime.now(), node, Link::Down);
         }
     }
@@ -288,6 +289,7 @@ impl Task {
         let submissions: Vec<Submission> = ready.map(|it| desk.names.renew(it, reached)).collect();
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
         let (wishes, stalled) = (desk.wishes.take(now), mem::take(&mut desk.stalled));
+        let has_fetched = mem::take(&mut desk.has_fetched);
         drop(state);
         let took = asked.is_some() || !submissions.is_empty();
         for (key, value) in marks {
@@ -309,6 +311,9 @@ impl Task {
             self.copy.handle_saved(now, saved, bytes);
         }
         refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
+        if has_fetched {
+            self.copy.handle_fetched(now);
+        }
         stalled.into_iter().for_each(|saved| self.copy.handle_stalled(now, saved));
         open.into_iter().for_each(|folds| self.copy.handle_open(now, folds));
         self.copy.call_roll(now, roll_calls);
@@ -336,6 +341,11 @@ impl Task {
                 (Told::Send { .. }, None) => {}
                 (Told::Renewed, _) => {
                     tracing::warn!(log = %self.how.name, "this copy may be older than its promises, and goes on as a new one");
+                }
+                (Told::Unreadable(node, why), _) => {
+                    if self.linked.get_mut(&node).is_some_and(|has_warned| !mem::replace(has_warned, true)) {
+                        tracing::warn!(log = %self.how.name, %node, %why, "a member has sent a message that cannot be read, and is ignored: update all members");
+                    }
                 }
                 (told, _) => news.push(told),
             }
@@ -390,7 +400,7 @@ impl Task {
                 Told::Offers(offers) => desk.offers = offers,
                 Told::Standings(standings) => desk.standings = standings,
                 Told::Lends(lends) => desk.lends = lends,
-                Told::Send { .. } | Told::Renewed => {}
+                Told::Send { .. } | Told::Renewed | Told::Unreadable(..) => {}
             }
         }
         let (settled, failure) = (desk.settled(), self.copy.failure().filter(|_| state.error.is_none()));

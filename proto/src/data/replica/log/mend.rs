@@ -446,7 +446,9 @@ impl Replicated {
             self.told.push_back(Told::Renewed);
         }
         kept.renew(self.random);
-        self.disk.summary.owner = crate::hash::of(&self.me.0);
+        if !planted!(OwnerStays) {
+            self.disk.summary.owner = crate::hash::of(&self.me.0);
+        }
         Ok(true)
     }
 

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::lease::{Headway, Lease};
 use super::{Base, Opening, Other, Phase, Replicated, Told};
 use crate::identity::EntityId;
 use crate::replica::disk::{FOLDS, folds_in};
@@ -36,6 +37,7 @@ pub(super) struct Trimming {
     bytes: u64,
     /// whether they stay for a member,
     lends: bool,
+    lease: Lease,
     /// and who has not got those before them.
     misses: Misses,
     /// While one of those has missed too many: the last position that was applied, since when, and how long until the log rests.
@@ -44,6 +46,7 @@ pub(super) struct Trimming {
     spare: Option<u64>,
     /// The disk has just refused a snapshot that was fetched.
     is_refused: bool,
+    headway: Headway,
     /// Snapshots that are offered, but did not come.
     stalled: BTreeSet<Saved>,
     /// The folds that are open on this node.
@@ -103,7 +106,7 @@ impl Trimming {
     }
 
     pub fn due(&self) -> Option<Instant> {
-        self.rests.map(|(_, since, pause)| since + pause)
+        self.rests.map(|(_, since, pause)| since + pause).into_iter().chain(self.lease.due()).min()
     }
 }
 
@@ -180,6 +183,12 @@ impl Replicated {
     /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.
     pub fn handle_refused(&mut self, now: Instant, is_refused: bool) {
         self.trimming.is_refused = is_refused;
+        self.settle(now);
+    }
+
+    /// Another chunk of a snapshot that is fetched is on the disk. Without that, others stop holding theirs back for this copy after a minute.
+    pub fn handle_fetched(&mut self, now: Instant) {
+        self.trimming.headway.has_fetched = true;
         self.settle(now);
     }
 
@@ -351,6 +360,7 @@ impl Replicated {
             self.trimming.offers.clone_from(&offers);
             self.told.push_back(Told::Offers(offers));
         }
+        self.say_headway(now);
         is_trimmed || has_begun
     }
 
@@ -468,7 +478,7 @@ impl Replicated {
                 && trimming.keep.is_none_or(|keep| files.bytes_behind(matched + 1) <= keep / 2)
         };
         // Behind which position those members need the records.
-        let mut needed: Option<u64> = None;
+        let (mut needed, mut is_renewed) = (None::<u64>, false);
         let can_fetch = |node: &EntityId, room: Room| {
             // One that waits for a place gets no records, and so takes no snapshot of them.
             let Members { list, aim, .. } = replica.members();
@@ -482,30 +492,34 @@ impl Replicated {
             if other.feed.is_behind && replica.is_leader() && can_fetch(node, other.room) {
                 let had = replica.lead.matched(node).unwrap_or(0).max(gone);
                 needed = Some(had.min(needed.unwrap_or(u64::MAX)));
+                is_renewed |= other.gets_on;
             }
         }
         let waiting = trimming.misses.waiting(&trimming.snapshots);
-        let is_missed =
-            waiting.iter().any(|node| self.others.get(node).is_some_and(|it| can_fetch(node, it.room)));
+        let mut is_missed = false;
+        for (node, other) in &mut self.others {
+            let is_awaited = waiting.contains(node) && can_fetch(node, other.room);
+            is_renewed |= core::mem::take(&mut other.gets_on) && is_awaited;
+            is_missed |= is_awaited;
+        }
         let is_full = |node: &EntityId| {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room.is_full())
         };
         // It may have to trim before anything can be committed, and that takes newer snapshots.
         let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
-        // A learner needs them for room, too. But one that stays full must not end each wait.
-        let is_urgent = self.others.keys().any(is_full) && !planted!(FullLearnerWaits);
-        let pause = Duration::from_secs(if is_urgent { 1 } else { trimming.misses.seconds_to_rest() });
+        let pause = Duration::from_secs(trimming.misses.seconds_to_rest());
         let applied = self.disk.summary.applied;
         let since = trimming.rests.filter(|(last, ..)| *last == applied).map_or(now, |(_, since, _)| since);
         trimming.rests = (!waiting.is_empty()).then_some((applied, since, pause));
-        // One that hangs must not fill this disk.
+        // One that is too slow must not fill this disk.
         let most = trimming.most();
         let has_snapshot = trimming.snapshots.own().into_iter().flatten().any(|it| it.covers() > 0);
         let has_room = !self.disk.is_full() && !self.disk.reserve.is_short() && !is_voter_full;
         let can_keep = |from: u64| has_room && files.bytes_behind(from) <= most;
         // The records for a fold that nobody computes stay in any case.
         let can_lend = || trimming.snapshots.oldest_to_replace(&trimming.open).map_or(has_room, can_keep);
-        let lends = (needed.is_some() || is_missed) && has_snapshot && can_lend();
+        let is_wanted = (needed.is_some() || is_missed) && has_snapshot && can_lend();
+        let lends = trimming.lease.lasts(now, is_wanted, is_renewed);
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
         }
@@ -513,6 +527,17 @@ impl Replicated {
             Some(_) if lends => Lent::Snapshots,
             Some(had) if !has_snapshot && can_keep(had) => Lent::RecordsBehind(had),
             _ => Lent::Nothing,
+        }
+    }
+
+    /// Renews the leases of those who hold their snapshots back for this copy. It does not know who does.
+    fn say_headway(&mut self, now: Instant) {
+        let Trimming { headway, offers, snapshots, .. } = &mut self.trimming;
+        if headway.is_news(now, self.disk.summary.end, !offers.is_empty()) && snapshots.has_any() {
+            for (node, other) in self.others.iter().filter(|(_, other)| other.is_up) {
+                let message = Message::Headway.bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
         }
     }
 

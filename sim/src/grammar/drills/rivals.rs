@@ -1,0 +1,151 @@
+//! All voters have lost a record, and the states that could give it lack others, or wait themselves.
+
+use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::damage::ruin;
+use super::tally::{self, Kind, LENIENT, OLD};
+use crate::grammar::work::ms;
+
+/// In a commit of its own.
+fn apart(crew: &mut Crew, kind: Kind) -> Outcome<u64> {
+    let position = crew.appends(1, kind, 0)?;
+    crew.world.run_for(WATCH / 8).map(|()| position)
+}
+
+fn all_lose(crew: &mut Crew, record: &[u8]) -> Outcome {
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node).and_then(|()| crew.damages(node, record)))
+}
+
+fn lacks_only(crew: &mut Crew, node: u32, lost: u64) -> Outcome {
+    let (_, skipped) = crew.account(node)?;
+    crew.equal("state: it gives up no records of its log for one that is lost", skipped, vec![(lost, false)])
+}
+
+/// Only its state has the first record that all voters lose. It opens a moment after another one, and may have to wait for a later record itself.
+pub(super) fn two_lost(crew: &mut Crew) -> Outcome {
+    let append = |crew: &mut Crew, middle: Kind| {
+        [Kind::Plain, middle, Kind::Plain].into_iter().try_for_each(|kind| apart(crew, kind).map(drop))
+    };
+    crew.found(ALL)?;
+    crew.compute(&[1], LENIENT)?;
+    append(crew, Kind::Marked)?;
+    crew.agree(&[1], &[])?;
+    crew.rests(1)?;
+    let (later, lost) = crew.case([(Kind::Plain, 1), (Kind::Marked, 2)]);
+    append(crew, later)?;
+    for node in VOTERS {
+        crew.closes(node)?;
+        (0..lost).try_for_each(|_| crew.damages(node, &Kind::Marked.record(0)))?;
+    }
+    crew.open(&VOTERS)?;
+    crew.world.run_for(3 * WATCH)?;
+    let opening = crew.has_begun(2, tally::open(crew.log(2), LENIENT))?;
+    crew.world.run_for(ms(1_000))?;
+    crew.compute(&[1], LENIENT)?;
+    let state = crew.succeeds("state: it opens", &opening)?;
+    crew.states.insert(2, state);
+    let (found, due) = (crew.account(2)?, crew.account(1)?);
+    crew.equal("state: all have done without the same records", found, due)
+}
+
+/// The only state with a lost record is of a program that cannot read others, before that or behind it.
+pub(super) fn one_for_many(crew: &mut Crew) -> Outcome {
+    let novel =
+        |crew: &mut Crew, count| (0..count).try_for_each(|_| crew.appends(1, Kind::Novel, 0).map(drop));
+    let (before, behind) = crew.case([(3, 0), (0, 3)]);
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    novel(crew, before)?;
+    let lost = ruin(crew, |crew| {
+        novel(crew, behind)?;
+        crew.account(1).map(drop)
+    })?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], LENIENT)?;
+    lacks_only(crew, 2, lost)
+}
+
+/// A learner holds a snapshot of the state, does not compute that, and hangs. It is not waited for.
+pub(super) fn bystander(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.closes(1)?;
+    crew.open_as(&[1], &|log| log.keep(1 << 20))?;
+    crew.compute(&[1], LENIENT)?;
+    (0..2).try_for_each(|_| crew.floods(1))?;
+    crew.world.run_for(WATCH)?;
+    crew.rests(1)?;
+    ruin(crew, |crew| {
+        crew.closes(SPARE)?;
+        crew.damages(SPARE, &Kind::Marked.record(0))
+    })?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.world.run_for(3 * WATCH)?;
+    crew.folder(SPARE, SNAPSHOTS).stall();
+    // It hangs at the note of another fold.
+    let log = crew.log(3);
+    let call = crew.mesh(3)?.channel("news").on(&log).open();
+    let _channel = crew.does(3, "events: a channel opens", call)?;
+    crew.world.run_for(WATCH)?;
+    crew.compute(&[2], LENIENT)
+}
+
+/// One member lacks trimmed records, and another one a damaged commit, which has fewer records or more.
+pub(super) fn mutual(crew: &mut Crew) -> Outcome {
+    crew.open(&VOTERS)?;
+    crew.elects(2)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(KEEP))?;
+    crew.trim(&[3])?;
+    apart(crew, Kind::Plain)?;
+    let (log, records) = (crew.log(1), vec![Kind::Marked.record(0); crew.case([1, 500])]);
+    crew.does(1, "available: records are confirmed", async move { log.append_all(&records)?.await })?;
+    crew.world.run_for(WATCH / 8)?;
+    (0..2).try_for_each(|_| apart(crew, Kind::Plain).map(drop))?;
+    all_lose(crew, &Kind::Marked.record(0))?;
+    crew.open(&[1, 2])?;
+    crew.open_as(&[3], &|log| log.keep(KEEP))?;
+    crew.world.run_for(3 * WATCH)?;
+    crew.compute(&[1, 3], LENIENT)?;
+    let (found, due) = (crew.account(3)?, crew.account(1)?);
+    crew.equal("state: all have done without the same records", found, due)
+}
+
+/// The lost record is one that the old program could not read either, and may be the first of a row of those.
+pub(super) fn first_of_row(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    apart(crew, Kind::Plain)?;
+    let record = crew.record(Kind::Novel, 0);
+    let lost = apart(crew, Kind::Novel)?;
+    for kind in [crew.case([Kind::Novel, Kind::Plain]), Kind::Novel, Kind::Novel] {
+        apart(crew, kind)?;
+    }
+    crew.account(1)?;
+    all_lose(crew, &record)?;
+    crew.open(&VOTERS)?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], LENIENT)?;
+    lacks_only(crew, 2, lost)
+}
+
+/// A state meets the lost record before its copy has those that the old program could not read.
+pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.compute(&[SPARE], LENIENT)?;
+    crew.cuts(SPARE, true);
+    // Else records that were on their way may still arrive.
+    crew.world.run_for(MINUTE)?;
+    let lost = ruin(crew, |crew| {
+        (0..6).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+        (0..3).try_for_each(|_| apart(crew, Kind::Novel).map(drop))?;
+        crew.account(1).map(drop)
+    })?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.cuts(SPARE, false);
+    crew.patience = 2 * MINUTE;
+    crew.latest(SPARE)?;
+    lacks_only(crew, SPARE, lost)
+}

@@ -1,0 +1,211 @@
+//! Snapshots are held back for a member that gets nowhere, and another one needs a newer one. That takes a minute, however few records come.
+
+use net_proto::replica::Saved;
+use net_sdk::log::WhenFull;
+
+use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::tally::{self, APART, Kind, NEW, OLD};
+use crate::disk::Disk;
+use crate::grammar::work::ms;
+use crate::plan::DiskFault;
+
+/// The learner with the small disk.
+const SMALL: u32 = 5;
+
+fn has_small_disk(crew: &Crew, node: u32) {
+    let folders = [RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(node, which));
+    Disk::share(&folders.each_ref(), 3 << 20);
+}
+
+/// Until the others have trimmed the records that a member lacks whose disk hangs.
+fn outruns(crew: &mut Crew) -> Outcome {
+    for _ in 0..4 {
+        crew.floods(1)?;
+        crew.world.run_for(ms(4_500))?;
+    }
+    Ok(())
+}
+
+/// The log rests, and the member that goes back may lead.
+pub(super) fn taken_back(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[1], NEW)?;
+    crew.trim(&VOTERS)?;
+    crew.folder(SPARE, RECORDS).stall();
+    outruns(crew)?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    let leader = crew.case([3, 1]);
+    crew.elects(leader)?;
+    crew.patience = 3 * MINUTE;
+    crew.compute(&[1], OLD)
+}
+
+/// A learner is full behind the `fault` of another one, and the log never rests for a second.
+fn trickle(crew: &mut Crew, folds: &[u8], fault: impl FnOnce(&mut Crew)) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    let mut states = Vec::new();
+    for program in folds {
+        states.push(crew.does(1, "state: it opens", tally::open(crew.log(1), *program))?);
+    }
+    crew.open_as(&[SPARE, SMALL], &|log| log.learner().when_full(WhenFull::Trim))?;
+    has_small_disk(crew, SMALL);
+    crew.world.run_for(WATCH)?;
+    fault(crew);
+    (0..25).try_for_each(|_| crew.floods(1))?;
+    let is_full = crew.status(SMALL)?.is_full;
+    crew.holds("error: the small disk has filled", is_full)?;
+    if folds.len() > 1 {
+        crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(1_500)));
+    }
+    let (last, end) = (crew.log(1).last(), crew.world.now() + 3 * MINUTE);
+    while crew.log(SMALL).last() < last {
+        crew.holds("room: a full learner goes on", crew.world.now() < end)?;
+        crew.appends(1, Kind::Plain, 200)?;
+        crew.world.run_for(ms(500))?;
+    }
+    states.into_iter().try_for_each(|state| crew.on(1, "closed: a state is", state.end()))
+}
+
+/// The other one takes records and no snapshots, of one state or of two that are slow to write theirs.
+pub(super) fn beside_hanging(crew: &mut Crew) -> Outcome {
+    let folds = crew.case([&[OLD][..], &[OLD, APART]]);
+    trickle(crew, folds, |crew| crew.folder(SPARE, SNAPSHOTS).stall())
+}
+
+/// The other one is heard, but cannot say what is wrong: the task of its log stands, or only the smallest datagrams reach it.
+pub(super) fn beside_mute(crew: &mut Crew) -> Outcome {
+    trickle(crew, &[OLD], |crew| {
+        if crew.case([true, false]) {
+            return crew.world.starve(SPARE, Some("net log"));
+        }
+        (0..=SMALL).filter(|it| *it != SPARE).for_each(|it| crew.world.link(it, SPARE).config.mtu = 500);
+    })
+}
+
+/// It is waited for as long as it gets on: a fetch takes minutes, and records come all the time.
+pub(super) fn slow(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    let is_new = crew.case([true, false]);
+    if !is_new {
+        crew.open_as(&[SPARE], &|log| log.learner())?;
+    }
+    crew.mesh(SPARE)?;
+    crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(4_000)));
+    (0..20).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    let (due, end) = (crew.log(1).last(), crew.world.now() + 15 * MINUTE);
+    (0..5).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    let _opening = is_new.then(|| crew.begin_to_open(&[SPARE], &|log| log.learner())).transpose()?;
+    let has_one = |crew: &Crew| {
+        crew.snapshots(SPARE).iter().filter_map(|it| Saved::in_file(it)).any(|(_, it)| it.covers() >= due)
+    };
+    while !has_one(crew) {
+        crew.holds("healed: a slow member gets a snapshot", crew.world.now() < end)?;
+        crew.appends(1, Kind::Plain, 24 << 10)?;
+        crew.world.run_for(ms(500))?;
+    }
+    Ok(())
+}
+
+/// The disk of a voter hangs, or it cannot read its snapshots at its start. The one that is to take its place has no room for the records behind the leader's snapshot.
+pub(super) fn replaced(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    let restarts = crew.case([false, true]);
+    if restarts {
+        crew.closes(3)?;
+        crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    } else {
+        [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.folder(3, which).stall());
+    }
+    outruns(crew)?;
+    crew.elects(1)?;
+    let _opening = restarts.then(|| crew.begin_to_open(&[3], &|log| log)).transpose()?;
+    crew.world.run_for(WATCH)?;
+    (0..25).try_for_each(|_| crew.floods(1))?;
+    crew.mesh(SPARE)?;
+    has_small_disk(crew, SPARE);
+    let _opening = crew.begin_to_open(&[SPARE], &|log| log.when_full(WhenFull::Trim))?;
+    // The call itself also waits for the one that has not read its snapshots.
+    let (log, ids) = (crew.log(1), [1, 2, SPARE].map(|node| crew.id(node)));
+    let _call = crew.begins(1, async move { log.members(ids).await });
+    crew.shows(1, "asked: the voters are named", 3 * MINUTE, &|it| {
+        it.voters().all(|it| ids.contains(&it)) && it.voters().count() == 3
+    })
+}
+
+/// Only the leader has the old state, and it has not taken the snapshot of the update. The learner hangs, or is gone by then.
+pub(super) fn given_back(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(3)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.trim(&VOTERS)?;
+    crew.folder(SPARE, RECORDS).stall();
+    outruns(crew)?;
+    crew.elects(2)?;
+    crew.install(&[1], NEW)?;
+    (0..2).try_for_each(|_| crew.trim(&[1, 3]))?;
+    crew.closes(1)?;
+    if crew.case([false, true]) {
+        crew.kills(SPARE);
+    }
+    crew.open(&[1])?;
+    crew.patience = 3 * MINUTE;
+    crew.compute(&[1], OLD)
+}
+
+/// A learner computes nothing, and hangs at the note of another fold. It keeps everything, or trims.
+pub(super) fn back_beside_bystander(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, OLD)?;
+    let keep = crew.case([ALL, KEEP]);
+    crew.open_as(&[SPARE], &|log| log.learner().keep(keep))?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[1], NEW)?;
+    crew.trim(&VOTERS)?;
+    crew.world.run_for(WATCH)?;
+    [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.folder(SPARE, which).stall());
+    let log = crew.log(3);
+    let call = crew.mesh(3)?.channel("news").on(&log).open();
+    let _channel = crew.does(3, "events: a channel opens", call)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.patience = 3 * MINUTE;
+    crew.compute(&[1], OLD)
+}
+
+/// A voter cannot read its newest snapshot, and later takes no records. The spare has waited for that snapshot in vain, and is well all the same.
+pub(super) fn spare(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.open_as(&VOTERS, &|log| log.when_full(WhenFull::StepAside))?;
+    crew.elects(1)?;
+    crew.compute(&[3], OLD)?;
+    crew.open(&[SPARE])?;
+    crew.trim(&VOTERS)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.account(3)?;
+    crew.cuts(3, true);
+    crew.rests(3)?;
+    crew.world.run_for(ms(300))?;
+    crew.folder(3, SNAPSHOTS).fail_reads(crew.snapshots(3).into_iter().collect());
+    crew.cuts(3, false);
+    let between = crew.case([WATCH, MINUTE + WATCH]);
+    crew.world.run_for(between)?;
+    crew.folder(3, RECORDS).worsen(0, &DiskFault::Full);
+    crew.floods(1)?;
+    let [old, new] = [3, SPARE].map(|node| crew.id(node));
+    crew.shows(1, "full: a spare that is well takes the vote", MINUTE, &|it| {
+        it.voters().any(|voter| voter == new) && it.voters().all(|voter| voter != old)
+    })
+}
