@@ -189,24 +189,36 @@ pub(super) async fn costs<F: Fold>(log: &Log, own: &Progress, theirs: &Progress,
         return true;
     }
     let unread = Vec::from_iter(unreadable(theirs).filter(|_| !net_proto::planted!(UnreadUncounted)));
-    if unread.iter().any(|it| own.outcome(it.start) == Outcome::Applied) {
+    let has_applied = |mut positions: Range<u64>| {
+        !own.has_skipped(&positions) && positions.any(|position| own.outcome(position) == Outcome::Applied)
+    };
+    if unread.iter().any(|it| has_applied(it.start..it.end.min(own.next()))) {
         return true;
     }
     let ahead = unread.into_iter().map(|it| it.start.max(own.next())..it.end).filter(|it| !it.is_empty());
     let ahead = Vec::from_iter(ahead);
-    let reads = async {
+    let reads_one = async {
         // Its copy may still catch up.
         if let Some(last) = ahead.last() {
             log.tail(Start::At(last.end - 1)).next().await?;
         }
-        reads_any::<F>(log, ahead).await
+        for positions in ahead {
+            let is_read = |entry: &Entry| matches!(entry, Entry::Record(record) if reads::<F>(&record.value));
+            if finds(log, positions, is_read).await? {
+                return Ok(true);
+            }
+        }
+        Ok::<_, LogError>(false)
     };
-    rt::timeout(SEARCH, reads).await.is_ok_and(|reads| reads == Ok(true))
+    rt::timeout(SEARCH, reads_one).await.is_ok_and(|reads| reads == Ok(true))
 }
 
-/// The records that a state could not read.
+/// The records of which it is known that a state could not read them.
 fn unreadable(progress: &Progress) -> impl Iterator<Item = Range<u64>> {
-    progress.skipped().filter(|it| it.is_unreadable()).map(|it| it.positions.clone())
+    let sure = |it: &Skipped| {
+        it.positions.start..if it.is_exact() { it.positions.end } else { it.positions.start + 1 }
+    };
+    progress.skipped().filter(|it| it.is_unreadable()).map(sure)
 }
 
 /// Whether this program reads the first record that the log has of one of the last of these ranges.

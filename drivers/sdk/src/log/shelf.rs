@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::future::pending;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
@@ -114,8 +114,8 @@ pub(crate) struct Shelf {
     pub round: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
-    /// When the copy was opened.
-    pub opened: rt::Instant,
+    /// When the copy had checked its snapshots: no fold opens before.
+    pub checked: Arc<OnceLock<rt::Instant>>,
     /// How it is being opened, until that call returns; held while it waits.
     pub opener: Arc<async_lock::Mutex<Option<(Opening, Settings)>>>,
     /// By such a name: held by who appends its events.
@@ -324,13 +324,16 @@ impl Shelf {
         // A program opens its folds when its copy has caught up. One that is full may need the answer for that.
         let is_ready =
             status.is_current && status.committed >= *committed || status.is_full || status.is_jammed;
-        let is_awaited = status.voters().any(|it| it == me) && (now < self.opened + GRACE || !is_ready);
+        let is_awaited = self.checked.get().is_none_or(|checked| {
+            status.voters().any(|it| it == me) && (now < *checked + GRACE || !is_ready)
+        });
         match own {
             // It would make no snapshots for those that wait.
             _ if self.every.is_none() => true,
             Some(own) if own <= *version => true,
             Some(_) if self.is_open(name) => false,
             None if is_awaited => false,
+            None if !self.is_whole(name) && !status.folds.contains(name) => true,
             _ => self.programs().stays_closed(now, name),
         }
     }

@@ -61,7 +61,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         bytes,
         round,
         at_leader,
-        opened: mesh.rt().now(),
+        checked: Arc::default(),
         opener: Arc::default(),
         turns,
         calls,
@@ -77,6 +77,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         group: group.clone(),
         shelf: shelf.clone(),
         mesh: mesh.clone(),
+        opened: mesh.rt().now(),
         tells,
         notes: BTreeMap::new(),
         held: BTreeMap::new(),
@@ -178,6 +179,7 @@ struct Keeper {
     group: Group,
     shelf: Shelf,
     mesh: Mesh,
+    opened: rt::Instant,
     tells: Sender<News>,
     /// By the name of the fold: its note, for all of which anything is durable;
     notes: BTreeMap<String, Note>,
@@ -221,6 +223,7 @@ impl Keeper {
             rt::sleep(AGAIN).await;
         }
         self.say();
+        _ = self.shelf.checked.set(rt::now());
         loop {
             let is_settled =
                 self.settle().await.inspect_err(|why| tracing::debug!(%why, "tried again soon")).is_ok();

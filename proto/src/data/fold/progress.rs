@@ -51,8 +51,8 @@ impl Skipped {
         !self.is_unreadable() && !self.is_lost()
     }
 
-    /// Whether all of them were skipped.
-    fn is_exact(&self) -> bool {
+    /// Whether all of them were skipped. Else it stands for several ranges, and only its first and its last record are sure to be.
+    pub fn is_exact(&self) -> bool {
         self.why != MERGED
     }
 }

@@ -27,7 +27,7 @@ use crate::time::{Duration, Instant, Reason};
 /// The plane's number on the wire. Compositions give it the same.
 pub const KIND: u8 = 5;
 /// The first byte of a lane's head; the log's name follows.
-const VERSION: u8 = 12;
+const VERSION: u8 = 13;
 /// Longest piece of a message.
 const PIECE: usize = 64 << 10;
 /// Events and calls that wait for this very log may hold all of the node's pool.
@@ -756,7 +756,7 @@ mod tests {
             let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
             plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
             plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-            plane.handle(now, In::Opened(peer, lane, b"\x0corders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0dorders"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             plane.handle(now, In::Msg(peer, lane, 0, b"\0one"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Came(Bytes::from_static(b"one"))]);
@@ -806,11 +806,11 @@ mod tests {
         let [first, second] = [0, 1].map(|number| forge::lane(number, 0, KIND));
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, first, b"\x0corders"));
+        plane.handle(now, In::Opened(peer, first, b"\x0dorders"));
         plane.drain(&mut here);
         (0..5).for_each(|_| plane.handle(now, In::Msg(peer, first, 0, &alloc::vec![0; 1_000_000])));
         let weight = heard(&mut plane, &mut here).iter().map(Link::weight).sum();
-        plane.handle(now, In::Opened(peer, second, b"\x0corders"));
+        plane.handle(now, In::Opened(peer, second, b"\x0dorders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
         plane.command(now, Command::Taken { seat: 1, weight });
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(2)]);
@@ -825,7 +825,7 @@ mod tests {
         plane.command(now, Command::Want { seat: 1, nodes: [node].into() });
         for (number, works, factor) in [(0, false, 1), (1, false, 2), (2, false, 4), (3, true, 1)] {
             let lane = forge::lane(number, 0, KIND);
-            plane.handle(now, In::Opened(peer, lane, b"\x0corders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0dorders"));
             if works {
                 assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             }
@@ -841,7 +841,7 @@ mod tests {
         let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x0corders"));
+        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x0dorders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
         plane.handle(now, In::Silent(peer));
         assert_eq!((heard(&mut plane, &mut here), here.complaints), ([Link::Silent].into(), 1));

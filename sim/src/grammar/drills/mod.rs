@@ -364,6 +364,8 @@ const ALL: &[(&str, Drill)] = &[
     ("one state lacks trimmed records, and another one damaged ones", rivals::mutual),
     ("no state could read the record that is lost", rivals::first_of_row),
     ("a state meets a lost record while its copy catches up", rivals::lagging),
+    ("a state reads all but the first of the records that another one has skipped", rivals::behind_first),
+    ("the only updated member is slow to check its snapshots", updates::still_starting),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -149,3 +149,36 @@ pub(super) fn lagging(crew: &mut Crew) -> Outcome {
     crew.latest(SPARE)?;
     lacks_only(crew, SPARE, lost)
 }
+
+/// The old program has skipped a row of records. The first one is lost, or none that anybody reads; and a later record is lost.
+pub(super) fn behind_first(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    apart(crew, Kind::Plain)?;
+    let is_lost = crew.case([true, false]);
+    let (junk, log) = (b"a record of no kind".to_vec(), crew.log(1));
+    let mut kinds = vec![Kind::Novel, Kind::Novel, Kind::Plain];
+    let mut due = Vec::new();
+    if is_lost {
+        kinds.push(Kind::Marked);
+    } else {
+        due.push((apart(crew, Kind::Marked)?, false));
+    }
+    let record = junk.clone();
+    let first = crew.does(1, "available: a record is confirmed", async move { log.append(record)?.await })?;
+    due.push((first, !is_lost));
+    crew.world.run_for(WATCH / 8)?;
+    for kind in kinds {
+        let position = apart(crew, kind)?;
+        due.extend((kind == Kind::Marked).then_some((position, false)));
+    }
+    (0..2).try_for_each(|_| apart(crew, Kind::Plain).map(drop))?;
+    crew.account(1)?;
+    all_lose(crew, &Kind::Marked.record(0))?;
+    VOTERS.into_iter().filter(|_| is_lost).try_for_each(|node| crew.damages(node, &junk))?;
+    crew.open(&VOTERS)?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], LENIENT)?;
+    let (_, skipped) = crew.account(2)?;
+    crew.equal("state: it gives up no records that it reads", skipped, due)
+}

@@ -6,6 +6,7 @@ use net_sdk::fold::{Fold, Verdict};
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, Kind, NEW, OLD, PATCHED, Tally};
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 
 /// All have had the old program, and these have the new one.
 fn update(crew: &mut Crew, nodes: &[u32]) -> Outcome {
@@ -232,4 +233,26 @@ pub(super) fn learner_compared(crew: &mut Crew) -> Outcome {
     due.sort_by_key(|(member, _)| *member);
     let found = crew.on(asks, "compared: it ends", async move { log.compare(Tally::<OLD>::NAME).await })?;
     crew.equal("compared: each other member is", found, Some(due))
+}
+
+/// The only voter with the new program restarts, and cannot check its snapshots for minutes. Nobody has taken its update back.
+pub(super) fn still_starting(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[1], NEW)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.trim(&VOTERS)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(1)?;
+    crew.world.run_for(WATCH)?;
+    let before = crew.snapshots(2);
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    let _opening = crew.begin_to_open(&[1], &|log| log)?;
+    for _ in 0..12 {
+        crew.floods(2)?;
+        crew.world.run_for(ms(9_000))?;
+    }
+    crew.equal("updated: that is not taken back while its member starts", crew.snapshots(2), before)
 }
