@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn a_head_is_found_wherever_it_begins() {
         let head = [&[5][..], &[9; 16], &3_u64.to_le_bytes()].concat();
-        for (before, filler) in (0..2 * RAFT_HEAD).flat_map(|before| [(before, 0), (before, 7)]) {
+        for (before, filler) in (0..2 * RAFT_HEAD).flat_map(|before| [(before, 0), (before, 11)]) {
             let part = [&vec![filler; before][..], &head, &head].concat();
             let found = heads_in(&part).into_iter().map(|it| (part.len() - it.bytes.len(), it.term));
             assert_eq!(Vec::from_iter(found), [(before, 3), (before + RAFT_HEAD, 3)]);
