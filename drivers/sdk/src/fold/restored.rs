@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use net_proto::bus::mesh::Entry as Events;
-use net_proto::fold::{Outcome, Progress, Skipped, Snapshot};
+use net_proto::fold::{Answer, Lack, Progress, Skipped, Snapshot};
 
 use super::record::decode;
 use super::{Fold, Old};
@@ -18,9 +18,11 @@ use crate::rt;
 /// How long the other members of a replicated log are waited for. Whether a voter that is away has the records, nobody can say.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The same for a damaged record, if a state would stay without others for want of it: two members may let their turns pass.
-const SEARCH: Duration = Duration::from_secs(12);
+pub(super) const SEARCH: Duration = Duration::from_secs(12);
 /// So many ranges of unreadable records are tried again, each at the cost of a read. Those of a newer program are the newest.
 const RETRIED: usize = 16;
+/// So many records are tried of each. Those of another fold may be millions.
+const OF_EACH: u64 = 256;
 
 /// Whether it may lack records of members that were updated before this one.
 pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
@@ -32,24 +34,23 @@ fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator
 }
 
 /// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has this
-/// version, or if the older program has skipped records only behind it, which the log has kept for this one.
+/// version, or if the older program has skipped records only behind it, which the log has kept for this one. No record is given up for that.
 pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
     let own = found.iter().flatten().filter(|it| may_lack::<F>(it)).max_by_key(|it| it.progress.through());
     let (Some(shelf), Some(own)) = (log.shelf(), own) else { return Ok(()) };
     let Some(theirs) = shelf.load(F::NAME, None).await else { return Ok(()) };
     let (version, next) = (Old(&theirs.state).version(), theirs.progress.next());
     let is_earlier = version == Old(&own.state).version()
-        && own.progress.skipped().any(|skipped| skipped.positions.end > next)
-        && theirs.progress.skipped().all(|it| it.is_refused() || own.progress.has_skipped(&it.positions));
-    let is_better =
-        version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress, SEARCH).await?;
-    // Its maker may have gone back to an older program before this member did.
-    let is_short = theirs
-        .progress
-        .skipped()
-        .any(|it| it.is_unreadable() && own.progress.outcome(it.positions.start) == Outcome::Applied);
-    if !is_better || is_short || theirs.progress.through() > log.inner().reached() {
+        && own.progress.skipped().any(|skipped| skipped.positions.end > next);
+    if version != F::VERSION && !is_earlier || theirs.progress.through() > log.inner().reached() {
         return Ok(());
+    }
+    match costs::<F>(log, &own.progress, &theirs.progress, SEARCH).await? {
+        Answer::No => {}
+        // That state has seen the records of this version, and the own one may not have.
+        Answer::Perhaps if version == F::VERSION => {}
+        _ if version == F::VERSION && net_proto::planted!(UpdateTakesAny) => {}
+        _ => return Ok(()),
     }
     let mut theirs = Some(Snapshot { log: log.inner().number(), ..theirs });
     for snapshot in found {
@@ -74,8 +75,7 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     }
     let is_better = Old(state).version() == F::VERSION
         && progress.through() <= log.inner().reached()
-        && progress.skipped().all(|it| it.is_refused() || own.has_skipped(&it.positions))
-        && would_miss::<F>(log, progress.next(), own, PATIENCE).await == Ok(false);
+        && costs::<F>(log, own, progress, PATIENCE).await == Ok(Answer::No);
     if !is_better {
         return tracing::warn!(
             fold = F::NAME,
@@ -125,7 +125,7 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         }
     }
     let Some(newest) = newest else { return Ok(()) };
-    if would_miss::<F>(log, from, newest, SEARCH).await? {
+    if would_miss::<F>(log, from, newest, SEARCH).await? > Answer::No {
         tracing::warn!(
             fold = F::NAME,
             "skipped records may be readable now, but the state stays without them: it has others that are lost, or cannot be read any more"
@@ -137,14 +137,48 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     Ok(())
 }
 
-/// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`, or have to
-/// wait for it longer than that.
+/// Whether to go on from the state with `theirs` would cost a record that the one with `own` has, or would get from the log. All who choose
+/// between two states ask this. `Perhaps`: also if the log has not shown that within the `patience`.
+pub(super) async fn costs<F: Fold>(
+    log: &Log,
+    own: &Progress,
+    theirs: &Progress,
+    patience: Duration,
+) -> Result<Answer, LogError> {
+    let Lack { applied, coming, .. } = theirs.lack_beside(own);
+    if net_proto::planted!(UnreadUncounted) && theirs.skipped().any(Skipped::is_unreadable) {
+        return Ok(Answer::No);
+    }
+    if applied == Answer::Yes {
+        return Ok(applied);
+    }
+    let behind = would_miss::<F>(log, theirs.next(), own, patience).await?;
+    let ahead = rt::timeout(patience, would_get::<F>(log, coming)).await.unwrap_or(Ok(Answer::Perhaps))?;
+    Ok(applied.max(behind).max(ahead))
+}
+
+/// Whether the log has a record at these positions that this program reads.
+async fn would_get<F: Fold>(log: &Log, ranges: Vec<Range<u64>>) -> Result<Answer, LogError> {
+    for positions in ranges {
+        // Its copy may still catch up.
+        if log.inner().reached() < positions.end - 1 {
+            log.tail(Start::At(positions.end - 1)).next().await?;
+        }
+        if finds(log, positions, is_read::<F>).await? {
+            return Ok(Answer::Yes);
+        }
+    }
+    Ok(Answer::No)
+}
+
+/// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`.
+/// `Perhaps`: it would have to wait longer than that for one.
 async fn would_miss<F: Fold>(
     log: &Log,
     from: u64,
     progress: &Progress,
     patience: Duration,
-) -> Result<bool, LogError> {
+) -> Result<Answer, LogError> {
     let is_lacking = |entry: &Entry| match entry {
         // It has had these, if only to refuse them. A new state would find a gap, and may end there.
         Entry::Lost { positions, why: Gone::Damaged }
@@ -161,9 +195,17 @@ async fn would_miss<F: Fold>(
         }
     };
     let positions = from..progress.next();
-    rt::first(finds(log, positions.clone(), is_lacking), is_stuck(log.shelf(), &positions, patience))
-        .await
-        .unwrap_or(Ok(true))
+    let found = finds(log, positions.clone(), is_lacking);
+    Ok(match rt::first(found, is_stuck(log.shelf(), &positions, patience)).await {
+        Ok(Ok(true)) => Answer::Yes,
+        Ok(Ok(false)) => Answer::No,
+        Ok(Err(why)) => return Err(why),
+        Err(()) => Answer::Perhaps,
+    })
+}
+
+fn is_read<F: Fold>(entry: &Entry) -> bool {
+    matches!(entry, Entry::Record(record) if reads::<F>(&record.value))
 }
 
 /// Or passes it over.
@@ -180,52 +222,11 @@ async fn is_restored<F: Fold>(log: &Log, progress: &Progress) -> Result<bool, Lo
             return Ok(true);
         }
     }
-    reads_any::<F>(log, unreadable(progress).collect()).await
-}
-
-/// Whether to go on from the state with `theirs` would cost the one with `own` a record. Its log has lost those from `lost` on.
-pub(super) async fn costs<F: Fold>(log: &Log, own: &Progress, theirs: &Progress, lost: u64) -> bool {
-    if Losses::of(theirs).exceeds(&Losses::of(own), lost) {
-        return true;
-    }
-    let unread = Vec::from_iter(unreadable(theirs).filter(|_| !net_proto::planted!(UnreadUncounted)));
-    let has_applied = |mut positions: Range<u64>| {
-        !own.has_skipped(&positions) && positions.any(|position| own.outcome(position) == Outcome::Applied)
-    };
-    if unread.iter().any(|it| has_applied(it.start..it.end.min(own.next()))) {
-        return true;
-    }
-    let ahead = unread.into_iter().map(|it| it.start.max(own.next())..it.end).filter(|it| !it.is_empty());
-    let ahead = Vec::from_iter(ahead);
-    let reads_one = async {
-        // Its copy may still catch up.
-        if let Some(last) = ahead.last() {
-            log.tail(Start::At(last.end - 1)).next().await?;
-        }
-        for positions in ahead {
-            let is_read = |entry: &Entry| matches!(entry, Entry::Record(record) if reads::<F>(&record.value));
-            if finds(log, positions, is_read).await? {
-                return Ok(true);
-            }
-        }
-        Ok::<_, LogError>(false)
-    };
-    rt::timeout(SEARCH, reads_one).await.is_ok_and(|reads| reads == Ok(true))
-}
-
-/// The records of which it is known that a state could not read them.
-fn unreadable(progress: &Progress) -> impl Iterator<Item = Range<u64>> {
-    let sure = |it: &Skipped| {
-        it.positions.start..if it.is_exact() { it.positions.end } else { it.positions.start + 1 }
-    };
-    progress.skipped().filter(|it| it.is_unreadable()).map(sure)
-}
-
-/// Whether this program reads the first record that the log has of one of the last of these ranges.
-async fn reads_any<F: Fold>(log: &Log, ranges: Vec<Range<u64>>) -> Result<bool, LogError> {
-    for positions in ranges.into_iter().rev().take(RETRIED) {
-        let first = first_in(log, positions, |entry| matches!(entry, Entry::Record(_))).await?;
-        if matches!(first, Some(Entry::Record(record)) if reads::<F>(&record.value)) {
+    let unreadable = Vec::from_iter(progress.skipped().filter(|it| it.is_unreadable()));
+    for Skipped { positions, .. } in unreadable.into_iter().rev().take(RETRIED) {
+        let first = first_in(log, positions.clone(), |entry| matches!(entry, Entry::Record(_))).await?;
+        let Some(Entry::Record(first)) = first else { continue };
+        if finds(log, first.position..positions.end.min(first.position + OF_EACH), is_read::<F>).await? {
             return Ok(true);
         }
     }

@@ -114,7 +114,9 @@ pub(crate) struct Shelf {
     pub round: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
-    /// When the copy had checked its snapshots: no fold opens before.
+    /// When the copy was opened,
+    pub opened: rt::Instant,
+    /// and when it had checked its snapshots: no fold opens before.
     pub checked: Arc<OnceLock<rt::Instant>>,
     /// How it is being opened, until that call returns; held while it waits.
     pub opener: Arc<async_lock::Mutex<Option<(Opening, Settings)>>>,
@@ -324,9 +326,11 @@ impl Shelf {
         // A program opens its folds when its copy has caught up. One that is full may need the answer for that.
         let is_ready =
             status.is_current && status.committed >= *committed || status.is_full || status.is_jammed;
-        let is_awaited = self.checked.get().is_none_or(|checked| {
-            status.voters().any(|it| it == me) && (now < *checked + GRACE || !is_ready)
-        });
+        let is_awaited = match (self.checked.get(), status.voters().any(|it| it == me)) {
+            (Some(checked), votes) => votes && (now < *checked + GRACE || !is_ready),
+            // A learner that is away is not waited for at all.
+            (None, votes) => votes || now < self.opened + GRACE || net_proto::planted!(LearnerVetoes),
+        };
         match own {
             // It would make no snapshots for those that wait.
             _ if self.every.is_none() => true,

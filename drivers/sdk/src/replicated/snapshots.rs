@@ -26,7 +26,7 @@ use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::{Patience, Rescue};
 use super::store::{Listed, Store, list_of};
-use super::versions::{Inquiry, Lack, Origin, ask_all};
+use super::versions::{Inquiry, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::shelf::{Ask, GRACE, Made, Shelf, Unnoted, Wish};
@@ -61,6 +61,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         bytes,
         round,
         at_leader,
+        opened: mesh.rt().now(),
         checked: Arc::default(),
         opener: Arc::default(),
         turns,
@@ -77,7 +78,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         group: group.clone(),
         shelf: shelf.clone(),
         mesh: mesh.clone(),
-        opened: mesh.rt().now(),
         tells,
         notes: BTreeMap::new(),
         held: BTreeMap::new(),
@@ -179,7 +179,6 @@ struct Keeper {
     group: Group,
     shelf: Shelf,
     mesh: Mesh,
-    opened: rt::Instant,
     tells: Sender<News>,
     /// By the name of the fold: its note, for all of which anything is durable;
     notes: BTreeMap<String, Note>,
@@ -653,7 +652,8 @@ impl Keeper {
         if new.version >= held.version {
             return Some(rank);
         }
-        if new.lacks(Some(held)) == Some(Lack::Unread) {
+        // Who takes an update back wants the refusals of the older `apply`.
+        if new.lacks(Some(held)).is_unread() {
             tracing::warn!(
                 fold = %name, version = new.version, held = held.version,
                 "this program skips records, so the log is trimmed only behind snapshots of a newer version: update it, or raise its fold's `VERSION` above that"
@@ -688,7 +688,7 @@ impl Keeper {
             return Some(rank);
         };
         let lack = new.lacks(self.origins.get(name));
-        if lack == Some(Lack::Unread) {
+        if lack.is_unread() {
             tracing::warn!(
                 fold = %name, version = new.version, newer = newer.rank(),
                 "this program skips records, so the log keeps them for a member with a newer version: update it, or raise its fold's `VERSION` above that"
@@ -697,9 +697,9 @@ impl Keeper {
             return None;
         }
         // The newer program may not refuse the same records.
-        let meanwhile = lack.is_none().then_some(rank);
+        let meanwhile = (!lack.has_refused).then_some(rank);
         // That snapshot may be all that is left of those records.
-        if new.lacks(None) == Some(Lack::Unread) {
+        if new.lacks(None).is_unread() {
             tracing::warn!(
                 fold = %name, version = new.version, newer = newer.rank(),
                 "this program has skipped records, so a member with the snapshot of a newer version trims nothing: open the fold there, or raise its `VERSION` above that"
@@ -774,6 +774,7 @@ impl Keeper {
     }
 
     fn fetch(&mut self, saved: &Saved, blob: BlobId, from: Vec<EntityId>) {
+        let is_retry = self.is_refused && !net_proto::planted!(RetryIsHeadway);
         // There may be room by now, and then this may need others to wait.
         self.refused(false);
         let (store, port, tells, wanted) =
@@ -783,7 +784,13 @@ impl Keeper {
         port.tell(Command::FetchUrgently { shelf: on.shelf, blob, from });
         let task = rt::spawn(async move {
             let has_moved = AtomicBool::new(false);
-            let taking = store.take(&wanted, &port, &events, &has_moved, || group.fetched());
+            // To come as far as the disk has let it before is no headway.
+            let stored = |is_further: bool| {
+                if is_further || !is_retry {
+                    group.fetched();
+                }
+            };
+            let taking = store.take(&wanted, &port, &events, &has_moved, stored);
             let taken = rt::first(taking, watch(&wanted, &has_moved, &tells)).await;
             let taken = taken.unwrap_or_else(|never| match never {});
             let list = taken.inspect_err(|why| {

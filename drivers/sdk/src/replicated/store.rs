@@ -239,15 +239,17 @@ impl Store {
 
     /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: it is whole and durable, and can be
     /// [kept](Self::keep). `has_moved` is set whenever a chunk comes, or one that was there is checked; `stored` is called for each that is written.
+    /// `stored` hears of each chunk, and whether it lies behind the part that was there.
     pub async fn take(
         &self,
         saved: &Saved,
         port: &Port<Exchange>,
         events: &Events<Exchange>,
         has_moved: &AtomicBool,
-        stored: impl Fn(),
+        stored: impl Fn(bool),
     ) -> Result<Option<List>, StateError> {
         let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
+        let mut had = 0;
         while let Some(event) = events.next().await {
             if matches!(event, Event::Came { .. } | Event::Wanted { .. }) {
                 has_moved.store(true, Ordering::Relaxed);
@@ -255,14 +257,14 @@ impl Store {
             match event {
                 Event::Came { item: 0, bytes, .. } => {
                     let (Ok(came), len) = (List::decode_exact(&bytes), self.len(&file).await?) else { break };
-                    list = came;
+                    (list, had) = (came, len);
                     // After a sync that failed, chunks can be read, but no later one brings them to the disk.
                     for offset in (0..len.min(list.size())).step_by(CHUNK) {
                         let data = self.read(&file, offset, (len - offset).min(CHUNK as u64)).await?;
                         let write = StoreOp::Write { file: file.clone(), offset, data };
                         self.run([open(&file), write, StoreOp::Sync { file: file.clone() }]).await?;
                         has_moved.store(true, Ordering::Relaxed);
-                        stored();
+                        stored(false);
                     }
                     // The exchange checks each before it counts.
                     let there =
@@ -276,7 +278,7 @@ impl Store {
                     ops.extend(list.places(item).map(|place| write(place.start)));
                     ops.push(StoreOp::Sync { file: file.clone() });
                     self.run(ops).await?;
-                    stored();
+                    stored(list.places(item).any(|place| place.end > had));
                     port.tell(Command::Stored { shelf, item, ok: true });
                 }
                 Event::Wanted { ticket, item, offset, len, .. } => {

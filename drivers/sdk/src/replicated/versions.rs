@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use net_proto::fold::{Progress, Snapshot};
+use net_proto::fold::{Lack, Progress, Snapshot};
 
 use super::operator::Order;
 use crate::log::programs::Question;
@@ -17,15 +17,6 @@ use crate::{EntityId, Mesh, rt};
 
 /// Between two rounds of an [`Inquiry`].
 const AGAIN: Duration = Duration::from_secs(5);
-
-/// Records that an older program has skipped, and a newer one may have applied.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lack {
-    /// Its `apply` has refused them, as most do now and then. Who takes an update back wants that verdict.
-    Refused,
-    /// It has never seen what they say.
-    Unread,
-}
 
 /// What only its file says of a snapshot.
 pub(super) struct Origin {
@@ -45,12 +36,8 @@ impl Origin {
     }
 
     /// What its state lacks that the other one may have; without another one, all that it lacks.
-    pub fn lacks(&self, other: Option<&Self>) -> Option<Lack> {
-        let more = self
-            .progress
-            .skipped()
-            .filter(|it| other.is_none_or(|other| !other.progress.has_skipped(&it.positions)));
-        more.map(|it| if it.is_refused() { Lack::Refused } else { Lack::Unread }).max()
+    pub fn lacks(&self, other: Option<&Self>) -> Lack {
+        self.progress.lack_beside(other.map_or(&Progress::default(), |other| &other.progress))
     }
 }
 

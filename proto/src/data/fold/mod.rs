@@ -3,11 +3,13 @@
 //!
 //! The state itself belongs to whoever applies the records. Here is what has to be right whatever it is.
 
+mod lack;
 mod progress;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub use lack::{Answer, Lack};
 pub(crate) use progress::shorten;
 pub use progress::{MAX_SKIPPED, MAX_WHY, Outcome, Pace, Progress, Skipped};
 pub use snapshot::{Slots, Snapshot};

@@ -366,6 +366,12 @@ const ALL: &[(&str, Drill)] = &[
     ("a state meets a lost record while its copy catches up", rivals::lagging),
     ("a state reads all but the first of the records that another one has skipped", rivals::behind_first),
     ("the only updated member is slow to check its snapshots", updates::still_starting),
+    ("an updated state finds a shorter one of its version", rivals::updated),
+    ("a leader takes minutes for a snapshot beside a learner that hangs", stuck::slow_leader),
+    ("an update reads the second of the records that a state has skipped", rivals::second_of_row),
+    ("a state has forgotten a record that another one lacks", rivals::forgetful),
+    ("a learner is full beside one that keeps trying a snapshot", stuck::keeps_trying),
+    ("an update is taken back beside a learner that does not get started", updates::learner_starting),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

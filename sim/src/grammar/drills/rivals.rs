@@ -1,8 +1,10 @@
-//! All voters have lost a record, and the states that could give it lack others, or wait themselves.
+//! A state could go on from another one, as all voters have lost a record or it is updated. That lacks other records, or waits itself.
+
+use net_proto::fold::MAX_SKIPPED;
 
 use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::damage::ruin;
-use super::tally::{self, Kind, LENIENT, OLD};
+use super::tally::{self, ANEW, Kind, LENIENT, NEW, NEW_LENIENT, OLD, PATCHED};
 use crate::grammar::work::ms;
 
 /// In a commit of its own.
@@ -181,4 +183,92 @@ pub(super) fn behind_first(crew: &mut Crew) -> Outcome {
     crew.compute(&[2], LENIENT)?;
     let (_, skipped) = crew.account(2)?;
     crew.equal("state: it gives up no records that it reads", skipped, due)
+}
+
+fn has(crew: &mut Crew, node: u32, position: u64) -> Outcome<bool> {
+    crew.account(node).map(|(applied, _)| applied.contains(&position))
+}
+
+/// It opens this program instead, and still has that record.
+fn keeps(crew: &mut Crew, node: u32, program: u8, position: u64) -> Outcome {
+    crew.rests(node)?;
+    crew.compute(&[node], program)?;
+    let has = has(crew, node, position)?;
+    crew.holds("state: another program costs it no record", has)
+}
+
+/// The voter 2 trims from now on, and passes on a state of this program that lacks the record.
+fn passes_on_short(crew: &mut Crew, keep: u64, program: u8, position: u64) -> Outcome {
+    crew.closes(2)?;
+    crew.open_as(&[2], &|log| log.keep(keep))?;
+    crew.compute(&[2], program)?;
+    let has = has(crew, 2, position)?;
+    crew.world.run_for(WATCH)?;
+    crew.holds("error: a short state is passed on", !has && !crew.snapshots(1).is_empty())
+}
+
+/// One of the new version goes on without a record that is lost, or trimmed. Then a whole state is updated, which has once refused a record.
+pub(super) fn updated(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    apart(crew, Kind::Bold)?;
+    if crew.case([true, false]) {
+        let lost = ruin(crew, |crew| crew.account(1).map(drop))?;
+        passes_on_short(crew, 1 << 20, NEW_LENIENT, lost)?;
+        return keeps(crew, 1, NEW_LENIENT, lost);
+    }
+    let trimmed = apart(crew, Kind::Plain)?;
+    crew.closes(2)?;
+    crew.open_as(&[2], &|log| log.keep(KEEP))?;
+    crew.compute(&[2], OLD)?;
+    crew.trim(&[2])?;
+    passes_on_short(crew, KEEP, ANEW, trimmed)?;
+    keeps(crew, 1, ANEW, trimmed)
+}
+
+/// The old program skips a row of records, and nobody reads the first one. Another state has the second one, or the log.
+pub(super) fn second_of_row(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([KEEP, ALL]);
+    crew.found(keep)?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], PATCHED)?;
+    let log = crew.log(1);
+    crew.does(1, "available: a record is confirmed", async move { log.append("of no kind")?.await })?;
+    let novel = crew.appends(1, Kind::Novel, 0)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    if keep == ALL {
+        crew.account(1)?;
+        return keeps(crew, 1, PATCHED, novel);
+    }
+    (0..2).try_for_each(|_| crew.trim(&VOTERS))?;
+    crew.install(&[1], NEW)?;
+    crew.world.run_for(WATCH)?;
+    // Else it has the records in memory.
+    crew.closes(2)?;
+    crew.open(&[2])?;
+    keeps(crew, 2, NEW, novel)
+}
+
+/// A state has refused so many records that it has forgotten what came of an early one. The other state could not read that, or has lost it.
+pub(super) fn forgetful(crew: &mut Crew) -> Outcome {
+    let refuses = |crew: &mut Crew| {
+        let records = vec![[Kind::Plain.record(0), Kind::Bold.record(0)]; MAX_SKIPPED + 1].concat();
+        let log = crew.log(1);
+        crew.does(1, "available: records are confirmed", async move { log.append_all(&records)?.await })?;
+        crew.account(1).and_then(|_| crew.rests(1))
+    };
+    crew.found(ALL)?;
+    crew.compute(&[1], LENIENT)?;
+    if crew.case([true, false]) {
+        let lost = ruin(crew, refuses)?;
+        passes_on_short(crew, 1 << 20, NEW_LENIENT, lost)?;
+        return keeps(crew, 1, NEW_LENIENT, lost);
+    }
+    crew.compute(&[2], OLD)?;
+    let novel = crew.appends(1, Kind::Novel, 0)?;
+    refuses(crew)?;
+    crew.world.run_for(WATCH)?;
+    ruin(crew, |crew| crew.account(2).map(drop))?;
+    crew.compute(&[2], OLD)?;
+    keeps(crew, 1, LENIENT, novel)
 }

@@ -26,6 +26,17 @@ fn outruns(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
+/// The state grows to 2 MB, through the position that is the answer. So many MiB of records follow.
+fn outweighs(crew: &mut Crew, more: u32) -> Outcome<u64> {
+    (0..20).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    let last = crew.log(1).last();
+    (0..more).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop)).map(|()| last)
+}
+
+fn has_snapshot(crew: &Crew, node: u32, through: u64) -> bool {
+    crew.snapshots(node).iter().filter_map(|it| Saved::in_file(it)).any(|(_, it)| it.covers() >= through)
+}
+
 /// The log rests, and the member that goes back may lead.
 pub(super) fn taken_back(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
@@ -99,14 +110,10 @@ pub(super) fn slow(crew: &mut Crew) -> Outcome {
     }
     crew.mesh(SPARE)?;
     crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(4_000)));
-    (0..20).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
-    let (due, end) = (crew.log(1).last(), crew.world.now() + 15 * MINUTE);
-    (0..5).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    let due = outweighs(crew, 5)?;
+    let end = crew.world.now() + 15 * MINUTE;
     let _opening = is_new.then(|| crew.begin_to_open(&[SPARE], &|log| log.learner())).transpose()?;
-    let has_one = |crew: &Crew| {
-        crew.snapshots(SPARE).iter().filter_map(|it| Saved::in_file(it)).any(|(_, it)| it.covers() >= due)
-    };
-    while !has_one(crew) {
+    while !has_snapshot(crew, SPARE, due) {
         crew.holds("healed: a slow member gets a snapshot", crew.world.now() < end)?;
         crew.appends(1, Kind::Plain, 24 << 10)?;
         crew.world.run_for(ms(500))?;
@@ -208,4 +215,58 @@ pub(super) fn spare(crew: &mut Crew) -> Outcome {
     crew.shows(1, "full: a spare that is well takes the vote", MINUTE, &|it| {
         it.voters().any(|voter| voter == new) && it.voters().all(|voter| voter != old)
     })
+}
+
+/// The leader computes no state, and needs more than a minute for a snapshot. The learner hangs, or is gone by then.
+pub(super) fn slow_leader(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&[3], OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.trim(&VOTERS)?;
+    [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.folder(SPARE, which).stall());
+    outruns(crew)?;
+    crew.elects(1)?;
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(4_000)));
+    if crew.case([false, true]) {
+        crew.kills(SPARE);
+    }
+    let due = outweighs(crew, 3)?;
+    let end = crew.world.now() + 6 * MINUTE;
+    while !has_snapshot(crew, 1, due) {
+        crew.holds("healed: a slow leader gets a snapshot", crew.world.now() < end)?;
+        crew.appends(1, Kind::Plain, 200)?;
+        crew.world.run_for(ms(5_000))?;
+    }
+    Ok(())
+}
+
+/// A new learner has no room for the snapshot, and tries each second; or its disk hangs. A full one needs the next snapshot of the leader, which
+/// takes some seconds to fetch that.
+pub(super) fn keeps_trying(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(2)?;
+    crew.compute(&[1], OLD)?;
+    (0..6).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    (0..12).try_for_each(|_| crew.floods(1))?;
+    crew.open_as(&[SMALL], &|log| log.learner().when_full(WhenFull::Trim))?;
+    Disk::share(&[RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(SMALL, which)).each_ref(), 4 << 20);
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(400)));
+    crew.mesh(SPARE)?;
+    if crew.case([true, false]) {
+        crew.folder(SPARE, SNAPSHOTS).resize(300 << 10);
+    } else {
+        crew.folder(SPARE, SNAPSHOTS).stall();
+    }
+    let _opening = crew.begin_to_open(&[SPARE], &|log| log.learner())?;
+    crew.world.run_for(WATCH)?;
+    let end = crew.world.now() + MINUTE;
+    while !crew.status(SMALL)?.is_full {
+        crew.holds("error: the small disk fills", crew.world.now() < end)?;
+        crew.floods(1)?;
+    }
+    (0..3).try_for_each(|_| crew.floods(1))?;
+    let last = crew.log(1).last();
+    crew.shows(SMALL, "room: a full learner goes on", 3 * MINUTE, &|it| !it.is_full && it.committed >= last)
 }

@@ -19,8 +19,12 @@ pub(super) const PATCHED: u8 = 1;
 pub(super) const NEW: u8 = 2;
 /// the second one with a state that can miss records;
 pub(super) const LENIENT: u8 = 3;
-/// and another fold, which has a family.
+/// another fold, which has a family;
 pub(super) const APART: u8 = 4;
+/// version 2 with a state that can miss records;
+pub(super) const NEW_LENIENT: u8 = 5;
+/// and the same without a `migrate`.
+pub(super) const ANEW: u8 = 6;
 /// Bytes that a heavy record adds to a state.
 pub(super) const WEIGHT: u64 = 96 << 10;
 
@@ -67,10 +71,10 @@ impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
     type Record = Kind;
     const NAME: &'static str = if PROGRAM == APART { "apart" } else { "tally" };
     const FAMILY: &'static str = if PROGRAM == APART { "apart" } else { "" };
-    const VERSION: u8 = if PROGRAM == NEW { 2 } else { 1 };
+    const VERSION: u8 = if matches!(PROGRAM, NEW | NEW_LENIENT | ANEW) { 2 } else { 1 };
 
     fn apply(&mut self, position: u64, _: Duration, kind: Kind) -> Result<(), String> {
-        if kind == Kind::Bold && PROGRAM != NEW {
+        if kind == Kind::Bold && Self::VERSION == 1 {
             return Err("it is too bold".into());
         }
         self.applied.push(position);
@@ -92,11 +96,11 @@ impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
     }
 
     fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
-        PROGRAM == LENIENT
+        matches!(PROGRAM, LENIENT | NEW_LENIENT | ANEW)
     }
 
     fn migrate(old: Old<'_>) -> Option<Self> {
-        old.read().filter(|_| PROGRAM != OLD)
+        old.read().filter(|_| !matches!(PROGRAM, OLD | ANEW))
     }
 }
 
@@ -137,6 +141,8 @@ pub(super) async fn open(log: ReplicatedLog, program: u8) -> Result<Box<dyn Stat
         PATCHED => Box::new(log.fold::<Tally<PATCHED>>().await?),
         NEW => Box::new(log.fold::<Tally<NEW>>().await?),
         LENIENT => Box::new(log.fold::<Tally<LENIENT>>().await?),
+        NEW_LENIENT => Box::new(log.fold::<Tally<NEW_LENIENT>>().await?),
+        ANEW => Box::new(log.fold::<Tally<ANEW>>().await?),
         _ => Box::new(log.fold::<Tally<APART>>().await?),
     })
 }

@@ -3,7 +3,7 @@
 use net_sdk::FoldError;
 use net_sdk::fold::{Fold, Verdict};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, Kind, NEW, OLD, PATCHED, Tally};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -255,4 +255,22 @@ pub(super) fn still_starting(crew: &mut Crew) -> Outcome {
         crew.world.run_for(ms(9_000))?;
     }
     crew.equal("updated: that is not taken back while its member starts", crew.snapshots(2), before)
+}
+
+/// A learner that has computed nothing cannot list its snapshots, or is away.
+pub(super) fn learner_starting(crew: &mut Crew) -> Outcome {
+    let is_there = crew.case([true, false]);
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[1], NEW)?;
+    crew.trim(&VOTERS)?;
+    crew.closes(SPARE)?;
+    crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    let _opening = is_there.then(|| crew.begin_to_open(&[SPARE], &|log| log.learner())).transpose()?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.patience = 3 * MINUTE;
+    crew.compute(&[1], OLD)
 }

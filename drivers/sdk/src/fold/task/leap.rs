@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use net_proto::fold::{Pace, Progress, Snapshot};
+use net_proto::fold::{Answer, Pace, Progress, Snapshot};
 
 use super::{AGAIN, Batch, Stop, Task, can_miss, state};
 use crate::fold::files::Label;
@@ -32,7 +32,7 @@ impl<F: Fold> Task<F> {
             let held = self.now.read_arc().await;
             (why == Gone::Damaged && can_miss(&held.state, positions, why)).then(|| held.progress.clone())
         };
-        let own = own.as_ref().map(|own| (own, positions.start));
+        let own = own.as_ref();
         let found = async {
             loop {
                 let number = shelf.group.status().log;
@@ -119,17 +119,17 @@ async fn reach<F: Fold>(
 }
 
 /// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that
-/// [costs](restored::costs) a record to its `own` state, which could go on without those from that position.
+/// [costs](restored::costs) a record to its `own` state, which could go on without these.
 async fn load<F: Fold>(
     log: &Log,
     shelf: &Shelf,
     lacks: (Range<u64>, Gone),
-    own: Option<(&Progress, u64)>,
+    own: Option<&Progress>,
 ) -> Result<(F, Progress, u64), Option<Label>> {
     let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
     let label = Some(Label::of(&snapshot));
-    if let Some((own, lost)) = own
-        && restored::costs::<F>(log, own, &snapshot.progress, lost).await
+    if let Some(own) = own
+        && restored::costs::<F>(log, own, &snapshot.progress, restored::SEARCH).await == Ok(Answer::Yes)
     {
         return Err(label);
     }

@@ -161,7 +161,7 @@ impl Keeper {
         // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
         // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
         let awaits_learner = || {
-            rt::now() < self.opened + LEARNERS
+            rt::now() < self.shelf.opened + LEARNERS
                 && self
                     .group
                     .status()

@@ -5,7 +5,7 @@ use crate::time::{Duration, Instant};
 
 /// So long a lease lasts, and for as long there is none after one has run out. In that time a fetch that stands has given way to another one.
 const TERM: Duration = Duration::from_secs(60);
-/// Between two renewals, at least.
+/// Between two renewals, at least. A shorter break in the waiting ends no lease: a member whose disk refuses a snapshot tries each second.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// At the copy that holds its snapshots back.
@@ -14,16 +14,32 @@ pub(super) struct Lease {
     /// When it began, or was last renewed.
     since: Option<Instant>,
     due: Option<Instant>,
+    /// Since when nobody is waited for.
+    idle: Option<Instant>,
+    /// See [`Self::exempt`].
+    exempt: u64,
 }
 
 impl Lease {
     /// Whether it lasts. `is_wanted`: some member is waited for; `is_renewed`: one of those has said since the last call that it gets on.
-    pub fn lasts(&mut self, now: Instant, is_wanted: bool, is_renewed: bool) -> bool {
+    /// The copy's records are committed up to `applied`.
+    pub fn lasts(&mut self, now: Instant, is_wanted: bool, is_renewed: bool, applied: u64) -> bool {
+        if self.idle.is_some_and(|idle| idle + PAUSE <= now || planted!(BreakRenews)) {
+            (self.since, self.exempt) = (None, 0);
+        }
+        self.idle = (!is_wanted).then(|| self.idle.unwrap_or(now));
         // A member may get no chunk at all unless it is waited for, so it has another chance.
-        let since = self.since.filter(|since| !is_renewed && now < *since + 2 * TERM);
-        self.since = is_wanted.then(|| since.unwrap_or(now));
-        self.due = self.since.map(|since| since + TERM).filter(|end| now < *end);
+        if self.since.take_if(|since| *since + 2 * TERM <= now).is_some() && !planted!(LeaseEndsFetch) {
+            self.exempt = applied;
+        }
+        self.since = self.since.filter(|_| !is_renewed).or(is_wanted.then_some(now));
+        self.due = self.since.map(|since| since + TERM).filter(|end| is_wanted && now < *end);
         self.due.is_some() || is_wanted && planted!(StuckAwaited)
+    }
+
+    /// The copy still takes snapshots up to this position: it may have begun to fetch them in the pause, and need longer than that.
+    pub const fn exempt(&self) -> u64 {
+        self.exempt
     }
 
     /// When it runs out.
@@ -67,19 +83,22 @@ mod tests {
     #[test]
     fn a_lease_that_is_not_renewed_lasts_every_second_minute() {
         let mut lease = Lease::default();
-        for (now, is_wanted, is_renewed, end) in [
-            (0, false, true, None),
-            (10, true, false, Some(70)),
-            (50, true, true, Some(110)),
-            (110, true, false, None),
-            (169, true, false, None),
-            (170, true, false, Some(230)),
-            (230, true, false, None),
-            (240, true, true, Some(300)),
-            (250, false, false, None),
+        for (now, is_wanted, is_renewed, end, exempt) in [
+            (0, false, true, None, 0),
+            (10, true, false, Some(70), 0),
+            (50, true, true, Some(110), 0),
+            (110, true, false, None, 0),
+            (169, true, false, None, 0),
+            (170, true, false, Some(230), 170),
+            (230, true, false, None, 170),
+            (240, true, true, Some(300), 170),
+            (250, false, false, None, 170),
+            (259, true, false, Some(300), 170),
+            (260, false, false, None, 170),
+            (270, true, false, Some(330), 0),
         ] {
-            let lasts = lease.lasts(at(now), is_wanted, is_renewed);
-            assert_eq!((lasts, lease.due()), (end.is_some(), end.map(at)), "{now}");
+            let lasts = lease.lasts(at(now), is_wanted, is_renewed, now);
+            assert_eq!((lasts, lease.due(), lease.exempt()), (end.is_some(), end.map(at), exempt), "{now}");
         }
     }
 

@@ -336,7 +336,9 @@ impl Replicated {
         self.send_base_to_full(now);
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
-        let applied = if matches!(lent, Lent::Snapshots) { 0 } else { self.disk.summary.applied };
+        let applied = self.disk.summary.applied;
+        let applied =
+            if matches!(lent, Lent::Snapshots) { self.trimming.lease.exempt().min(applied) } else { applied };
         let base = self.base.as_ref().filter(|base| base.has_searched || self.cannot_search(now, base));
         // A fold takes it that there is no snapshot with lost records unless one is offered.
         let lacks = base.map_or(gone, |base| base.at.position).max(self.mending.lost);
@@ -519,7 +521,7 @@ impl Replicated {
         // The records for a fold that nobody computes stay in any case.
         let can_lend = || trimming.snapshots.oldest_to_replace(&trimming.open).map_or(has_room, can_keep);
         let is_wanted = (needed.is_some() || is_missed) && has_snapshot && can_lend();
-        let lends = trimming.lease.lasts(now, is_wanted, is_renewed);
+        let lends = trimming.lease.lasts(now, is_wanted, is_renewed, applied);
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
         }

@@ -1,0 +1,171 @@
+//! The one comparison of two states of a log: which records has one of them done without that the other has, or may still get?
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::{Outcome, Progress, Skipped};
+
+/// An answer of states that remember only [so many](super::MAX_SKIPPED) ranges. Of several answers the greatest counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Answer {
+    /// Not as far as both remember.
+    #[default]
+    No,
+    /// A record in question is within a range that [stands for several](Skipped::is_exact).
+    Perhaps,
+    /// As far as both remember.
+    Yes,
+}
+
+/// What a state [lacks beside](Progress::lack_beside) another one. Records that it has not come to yet are no lack.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Lack {
+    /// Whether the other one has applied a record that was [lost](Skipped::is_lost) to this one, or [unreadable](Skipped::is_unreadable).
+    /// One of which it has forgotten what came of it counts as applied: it would remember longer that it had lacked that.
+    pub applied: Answer,
+    /// The positions of such records to which the other one has not come yet, ascending.
+    pub coming: Vec<Range<u64>>,
+    /// Whether it has [refused](Skipped::is_refused) a record that the other one is not known to have skipped.
+    pub has_refused: bool,
+}
+
+impl Lack {
+    /// Whether the other one may have, or may get, a record of which this one has never seen what it says.
+    pub fn is_unread(&self) -> bool {
+        self.applied > Answer::No || !self.coming.is_empty()
+    }
+}
+
+impl Progress {
+    /// What this state has done without, and the `other` one of the same log has not. Why that has skipped a record does not matter.
+    pub fn lack_beside(&self, other: &Self) -> Lack {
+        let mut lack = Lack::default();
+        for skipped in self.skipped() {
+            for (positions, is_sure) in parts(skipped) {
+                for (positions, outcome) in other.outcomes(positions) {
+                    match outcome {
+                        Outcome::Skipped(_) => {}
+                        _ if skipped.is_refused() => lack.has_refused = true,
+                        Outcome::Applied if is_sure => lack.applied = Answer::Yes,
+                        Outcome::Forgotten if is_sure && other.range_at(positions.start).is_none() => {
+                            lack.applied = Answer::Yes;
+                        }
+                        Outcome::Coming if is_sure => lack.coming.push(positions),
+                        _ => lack.applied = lack.applied.max(Answer::Perhaps),
+                    }
+                }
+            }
+        }
+        lack
+    }
+
+    fn range_at(&self, position: u64) -> Option<&Skipped> {
+        self.skipped().find(|it| it.positions.contains(&position))
+    }
+
+    /// These positions, cut wherever their outcome may change.
+    fn outcomes(&self, Range { mut start, end }: Range<u64>) -> impl Iterator<Item = (Range<u64>, Outcome)> {
+        core::iter::from_fn(move || {
+            let index = self.skipped.partition_point(|it| it.positions.end <= start);
+            let edges =
+                self.skipped.get(index).into_iter().flat_map(|it| [it.positions.start, it.positions.end]);
+            let edges = edges.chain([self.through.saturating_add(1)]);
+            let edge = edges.filter(|edge| *edge > start).fold(end, u64::min);
+            let positions = core::mem::replace(&mut start, edge)..edge;
+            (!positions.is_empty()).then(|| (positions.clone(), self.outcome(positions.start)))
+        })
+    }
+}
+
+/// Its positions, with whether those are sure to be skipped. Parts may be empty.
+fn parts(skipped: &Skipped) -> [(Range<u64>, bool); 3] {
+    let Range { start, end } = skipped.positions;
+    let second = if skipped.is_exact() { end } else { end.min(start.saturating_add(1)) };
+    let last = second.max(end.saturating_sub(1));
+    [(start..second, true), (second..last, false), (last..end, true)]
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::{String, ToString};
+
+    use super::*;
+    use crate::fold::MAX_SKIPPED;
+    use crate::log::Gone;
+
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    enum Turn {
+        Applied,
+        Refused,
+        Unreadable,
+        Lost,
+    }
+    use Turn::{Applied, Lost, Refused, Unreadable};
+
+    fn progress(turns: &[Turn]) -> Progress {
+        let mut progress = Progress::default();
+        for (position, turn) in (1..).zip(turns) {
+            let why: String = match turn {
+                Applied => {
+                    progress.applied(position);
+                    continue;
+                }
+                Refused => "bad".into(),
+                Unreadable => Skipped::UNREADABLE.into(),
+                Lost => Gone::Damaged.to_string(),
+            };
+            progress.skip(position..position + 1, &why);
+        }
+        progress
+    }
+
+    /// The same record by record, and of states that forget nothing.
+    fn model(own: &[Turn], other: &[Turn]) -> (bool, Vec<u64>, bool) {
+        let unread = || (0..own.len()).filter(|at| matches!(own[*at], Unreadable | Lost));
+        let mut refused = (0..own.len()).filter(|at| own[*at] == Refused);
+        (
+            unread().any(|at| other.get(at) == Some(&Applied)),
+            unread().filter(|at| *at >= other.len()).map(|at| at as u64 + 1).collect(),
+            refused.any(|at| other.get(at).is_none_or(|turn| *turn == Applied)),
+        )
+    }
+
+    fn histories(most: u32) -> Vec<Vec<Turn>> {
+        let turn = |number: usize, at| [Applied, Refused, Unreadable, Lost][number / 4usize.pow(at) % 4];
+        let of = move |len| (0..4usize.pow(len)).map(move |it| (0..len).map(|at| turn(it, at)).collect());
+        (0..=most).flat_map(of).collect()
+    }
+
+    #[test]
+    fn all_states_of_up_to_four_records_compare_as_their_records_do() {
+        let states = Vec::from_iter(histories(4).into_iter().map(|turns| (progress(&turns), turns)));
+        for (own, turns) in &states {
+            for (other, others) in &states {
+                let Lack { applied, coming, has_refused } = own.lack_beside(other);
+                assert_ne!(applied, Answer::Perhaps);
+                let found = (applied == Answer::Yes, coming.into_iter().flatten().collect(), has_refused);
+                assert_eq!(found, model(turns, others), "{turns:?} beside {others:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_a_state_has_forgotten_counts_as_applied_unless_it_may_have_been_unreadable() {
+        let later = [Applied, Refused].repeat(MAX_SKIPPED);
+        let aged = |early: &[Turn]| [early, &later].concat();
+        let merged = aged(&[Unreadable, Applied, Applied, Unreadable]);
+        for (own, other, due) in [
+            (merged.clone(), merged.clone(), Answer::Perhaps),
+            (merged.clone(), [Unreadable, Applied, Applied, Unreadable].into(), Answer::Perhaps),
+            (merged.clone(), [Unreadable, Lost, Lost, Applied].into(), Answer::Yes),
+            (merged.clone(), [Applied, Lost, Lost, Lost].into(), Answer::Yes),
+            (merged.clone(), [Lost; 4].into(), Answer::No),
+            ([Applied, Lost].into(), aged(&[Applied, Refused, Applied, Refused]), Answer::Yes),
+            ([Applied, Lost].into(), merged.clone(), Answer::Perhaps),
+            ([Applied, Lost].into(), aged(&[Applied, Lost, Applied, Refused]), Answer::No),
+        ] {
+            assert_eq!(progress(&own).lack_beside(&progress(&other)).applied, due, "{:?}", &other[..4]);
+        }
+        assert_eq!(progress(&merged).lack_beside(&Progress::default()).coming, [1..2, 4..5]);
+    }
+}
