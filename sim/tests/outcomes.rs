@@ -11,7 +11,7 @@ use net_proto::storage::StoreOp;
 use net_sdk::channel::Why;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError};
-use net_sdk::log::{Entry, LogError, Refused, Stall, Start};
+use net_sdk::log::{Entry, Log, LogError, Refused, Stall, Start};
 use net_sdk::{ChannelError, Guard, Net, Right, rt};
 use net_sim::plan::DiskFault;
 
@@ -811,4 +811,28 @@ fn a_member_that_catches_up_elects_a_voter_which_is_none_in_an_old_list() {
     all.run_for(secs(1));
     all.world.disk(3, "node/net-logs/orders").go_on();
     all.end(&elected).unwrap();
+}
+
+#[test]
+fn a_database_keeps_as_much_history_as_it_is_opened_with() {
+    let has_first = Machines::new(&[""]).on(0, async move {
+        let db = NetDb::open_keeping("tasks", u64::MAX).await.unwrap();
+        let task = db.tasks().create("first").await.unwrap();
+        // A whole file is before both snapshots.
+        for _ in 0..140 {
+            db.tasks().rename(task, "x".repeat(1_000_000)).await.unwrap();
+        }
+        db.close().await;
+        let mut has_first = Vec::new();
+        for bytes in [u64::MAX, 1 << 20] {
+            let db = NetDb::open_keeping("tasks", bytes).await.unwrap();
+            db.tasks().create("another").await.unwrap();
+            db.close().await;
+            let log = Log::folder("tasks").open().await.unwrap();
+            has_first.push(matches!(log.tail(Start::At(1)).next().await.unwrap(), Entry::Record(_)));
+            log.close().await;
+        }
+        has_first
+    });
+    assert_eq!(has_first, [true, false]);
 }

@@ -39,7 +39,8 @@ async fn in_folder(args: &Db, output: Output) -> Result<()> {
     if !may_be_new && tokio::task::block_in_place(|| Extent::of(folder))?.is_none() {
         return Err(Failure::failed(format_args!("there is no database in {}", folder.display())));
     }
-    let db = NetDb::open(folder).await?;
+    // Its program may want more of the history than the default.
+    let db = NetDb::open_keeping(folder, u64::MAX).await?;
     let work = async {
         let (why, remedy) =
             (Gone::Damaged.to_string(), format!("`net log verify {}` says what to do", folder.display()));

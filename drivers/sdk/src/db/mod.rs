@@ -192,14 +192,19 @@ pub struct NetDb {
 
 impl NetDb {
     /// Opens the database in a folder, and makes both if there is none. `Ok`: everything that was confirmed is there. One handle at a time may
-    /// have it open. A folder with another log is refused.
+    /// have it open. A folder with another log is refused. Of the changes that led to its state, the newest 64 MiB are kept.
     pub async fn open(folder: impl Into<PathBuf>) -> Result<Self, FoldError> {
+        Self::open_keeping(folder, KEEP).await
+    }
+
+    /// The same, but it [keeps](crate::log::LogBuilder::keep) so many bytes of changes. With `u64::MAX` a tool removes none that another program wants.
+    pub async fn open_keeping(folder: impl Into<PathBuf>, bytes: u64) -> Result<Self, FoldError> {
         let (folder, runtime) = (folder.into(), rt::current().ok_or(LogError::NoRuntime)?);
         // Its old records would be removed.
         if is_foreign(&*runtime, &folder, Models::NAME).await? {
             return Err(FoldError::NoDatabase { folder: folder.display().to_string() });
         }
-        Self::of(Log::folder(folder).keep(KEEP).open().await?).await
+        Self::of(Log::folder(folder).keep(bytes).open().await?).await
     }
 
     /// A database in memory: it ends with the program.
@@ -237,7 +242,7 @@ impl NetDb {
     /// it has, but is opened, so its folder has to be writable. Fails if it never had anything, as one that does not exist.
     pub async fn restore(saved: impl Into<PathBuf>, folder: impl Into<PathBuf>) -> Result<Self, FoldError> {
         let (saved, folder): (PathBuf, PathBuf) = (saved.into(), folder.into());
-        let old = Self::open(&saved).await?;
+        let old = Self::open_keeping(&saved, u64::MAX).await?;
         let copied = if old.fold.log().last() == 0 {
             // Somebody may have mistyped the name.
             let (folder, why) = (saved.display().to_string(), "there is nothing in it".into());
