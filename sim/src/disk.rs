@@ -355,7 +355,7 @@ impl Disk {
     }
 
     /// From now on it does the worst that a sound disk may. A loss of power leaves any sectors of a write that was not synced. A write that fails
-    /// may leave its first sectors, and a rename or a removal that fails may have happened.
+    /// may leave its first sectors; one that finds no room leaves all that fits. A rename or a removal that fails may have happened.
     pub fn be_spiteful(&self) {
         self.medium().is_spiteful = true;
     }
@@ -544,7 +544,7 @@ impl Holder {
                 self.open.insert(file);
                 Ok(Stored::Opened { len })
             }
-            StoreOp::Write { file, offset, data } => {
+            StoreOp::Write { file, offset, mut data } => {
                 self.known(medium, &file)?;
                 // What a file has already it keeps.
                 let end = offset.saturating_add(data.len() as u64);
@@ -554,6 +554,12 @@ impl Holder {
                 let late = full && chance(medium.draw(Chance::Late, medium.done), 500_000);
                 if full && grows && !late || end > MAX_FILE || grows && end - len > medium.free() {
                     medium.injured += u64::from(full);
+                    let fits =
+                        len.saturating_add(if full { 0 } else { medium.free() }).saturating_sub(offset);
+                    if medium.is_spiteful && end <= MAX_FILE && fits > 0 {
+                        data.truncate(fits as usize);
+                        _ = self.carry_out(medium, StoreOp::Write { file, offset, data });
+                    }
                     return Err(StoreError::Full);
                 }
                 let mut offset = offset as usize;

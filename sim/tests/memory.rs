@@ -298,6 +298,26 @@ fn records_that_were_refused_do_not_stay_in_memory() {
 }
 
 #[test]
+fn records_that_are_trimmed_do_not_stay_in_memory() {
+    const SIZE: usize = 512 << 10;
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(1 << 20));
+    let mut after_round = || {
+        let log = all.log(0);
+        all.on(0, async move {
+            for _ in 0..40 {
+                log.append(vec![7; SIZE]).unwrap().await.unwrap();
+            }
+            rt::sleep(secs(10)).await;
+        });
+        LIVE.load(Ordering::Relaxed)
+    };
+    let (first, second) = (after_round(), after_round());
+    assert!(second < first + 8 * SIZE, "{first}, then {second}");
+}
+
+#[test]
 fn a_world_that_is_dropped_leaves_nothing_behind() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     for name in ["channels", "replicas", "daemons"] {

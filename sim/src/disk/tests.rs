@@ -259,3 +259,14 @@ fn a_spiteful_disk_keeps_any_sectors_and_fails_what_has_happened() {
     assert_eq!(kept, [[0, 0], [0, 1], [1, 0], [1, 1]].into());
     assert_eq!(left, [None, Some([0, 0]), Some([1, 0])].into());
 }
+
+#[test]
+fn a_spiteful_disk_keeps_what_fits_of_a_write() {
+    let (disk, file) = (Disk::new(0, 0), String::from("one"));
+    disk.be_spiteful();
+    disk.resize(700);
+    let mut holder = disk.hold();
+    holder.run(StoreOp::Open { file: file.clone(), exclusive: false }).unwrap();
+    let written = holder.run(StoreOp::Write { file: file.clone(), offset: 0, data: vec![1; 701] });
+    assert_eq!((written, disk.content(&file)), (Err(StoreError::Full), Some(vec![1; 700])));
+}

@@ -644,7 +644,8 @@ impl Crew {
             let is_there = self.finds(node, position)?;
             self.holds(&format!("kept: {node} has record {position}"), is_there)?;
             // What follows may be the same once more.
-            if self.records.range(position + 1..).next().is_some_and(|(next, _)| *next > position + 1) {
+            let next = self.records.range(position + 1..).next().map(|(next, _)| *next);
+            if next.unwrap_or_else(|| self.log(node).last() + 1) > position + 1 {
                 self.finds(node, position + 1)?;
             }
         }

@@ -46,7 +46,7 @@ struct Talk {
     sent: u64,
     /// and long ones the other way.
     owed: u64,
-    /// For so many seconds before it has been too much.
+    /// For so many seconds it has been too much. Each calm one makes up for one of those.
     seconds: u32,
 }
 
@@ -58,7 +58,7 @@ impl Chatter {
         for ((from, to), talk) in &mut self.pairs {
             let Talk { sent, owed, seconds } = mem::take(talk);
             match self.credit.checked_sub(sent.saturating_sub(IDLE + EACH * operations + owed)) {
-                Some(left) => self.credit = left,
+                Some(left) => (self.credit, talk.seconds) = (left, seconds.saturating_sub(1)),
                 None => talk.seconds = seconds + 1,
             }
             if talk.seconds == TOO_LONG {

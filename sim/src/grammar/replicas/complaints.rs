@@ -12,8 +12,10 @@ use crate::world::World;
 /// No fault and no call of a scenario gives cause for a line with these words.
 const NEVER: [&str; 3] =
     ["a message that cannot be read", "has too many marks", "the ledger does not balance"];
-/// A node may log the same line so often
+/// A node may log the same line so often,
 const OFTEN: usize = 40;
+/// and the same words with any fields so often,
+const OFTEN_ALIKE: usize = 400;
 /// in this time.
 const WHILE: Duration = ms(10_000);
 
@@ -41,14 +43,16 @@ impl Checker for Complaints {
         if NEVER.iter().any(|words| message.contains(words)) {
             return Err(Broken::at(node, format!("logged: {message} {fields}")));
         }
-        let times = self.0.entry((node, format!("{message} {fields}"))).or_default();
-        times.retain(|time| *time + WHILE > at);
-        times.push_back(at);
-        if times.len() > OFTEN {
-            return Err(Broken::at(
-                node,
-                format!("logged: over {OFTEN} times in {WHILE:?}: {message} {fields}"),
-            ));
+        for (line, most) in [(format!("{message} {fields}"), OFTEN), (message.to_string(), OFTEN_ALIKE)] {
+            let times = self.0.entry((node, line)).or_default();
+            times.retain(|time| *time + WHILE > at);
+            times.push_back(at);
+            if times.len() > most {
+                return Err(Broken::at(
+                    node,
+                    format!("logged: over {most} times in {WHILE:?}: {message} {fields}"),
+                ));
+            }
         }
         Ok(())
     }

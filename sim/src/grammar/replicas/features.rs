@@ -37,6 +37,12 @@ pub fn features(seed: u64, nodes: u32) -> Vec<String> {
         ("recovery", work.recovers().is_some()),
         ("damaged snapshots of a database", work.meets_damaged_snapshots() && work.is_stacked),
         ("scarce snapshots", work.ends_scarce()),
+        ("dawdling", work.dawdles),
+        ("haste", work.is_hasty),
+        ("many calls", work.calls == 100),
+        ("names left out", work.names_left_out()),
+        ("asked twice", work.asks_twice()),
+        ("nearby", work.reads_nearby()),
     ];
     let flags =
         flags.into_iter().filter(|(_, has)| *has).map(|(name, _)| format!("{name}, trims: {}", work.trims));
