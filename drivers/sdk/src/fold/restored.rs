@@ -8,6 +8,7 @@ use std::time::Duration;
 use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Answer, Lack, Progress, Skipped, Snapshot};
 
+use super::files::Label;
 use super::record::decode;
 use super::{Fold, Old};
 use crate::log::losses::Losses;
@@ -36,16 +37,35 @@ fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator
 /// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has this
 /// version, or if the older program has skipped records only behind it, which the log has kept for this one. No record is given up for that.
 pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
-    let own = found.iter().flatten().filter(|it| may_lack::<F>(it)).max_by_key(|it| it.progress.through());
+    // The other file may still be of the old version when the update is long over.
+    let counts = |it: &&Snapshot| {
+        Label::of(it).version <= F::VERSION && (may_lack::<F>(it) || !net_proto::planted!(StaleFileCounts))
+    };
+    let own =
+        found.iter().flatten().filter(counts).max_by_key(|it| Label::of(it)).filter(|it| may_lack::<F>(it));
     let (Some(shelf), Some(own)) = (log.shelf(), own) else { return Ok(()) };
-    let Some(theirs) = shelf.load(F::NAME, None).await else { return Ok(()) };
+    let Some(mut theirs) = shelf.load(F::NAME, None).await else { return Ok(()) };
     let (version, next) = (Old(&theirs.state).version(), theirs.progress.next());
     let is_earlier = version == Old(&own.state).version()
         && own.progress.skipped().any(|skipped| skipped.positions.end > next);
     if version != F::VERSION && !is_earlier || theirs.progress.through() > log.inner().reached() {
         return Ok(());
     }
-    match costs::<F>(log, &own.progress, &theirs.progress, SEARCH).await? {
+    let mut cost = costs::<F>(log, &own.progress, &theirs.progress, SEARCH).await?;
+    // A state of this version may have what the log has lost since that snapshot.
+    let since = next..own.progress.next();
+    if cost == Answer::Yes && version == F::VERSION && !since.is_empty() && !net_proto::planted!(DoubtCosts) {
+        let further =
+            rt::timeout(SEARCH, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await.ok().flatten();
+        let fits = |it: &Snapshot| {
+            Label::of(it).version == version && it.progress.through() <= log.inner().reached()
+        };
+        if let Some(further) = further.filter(fits) {
+            cost = costs::<F>(log, &own.progress, &further.progress, SEARCH).await?;
+            theirs = further;
+        }
+    }
+    match cost {
         Answer::No => {}
         // That state has seen the records of this version, and the own one may not have.
         Answer::Perhaps if version == F::VERSION => {}
@@ -164,7 +184,7 @@ async fn would_get<F: Fold>(log: &Log, ranges: Vec<Range<u64>>) -> Result<Answer
         if log.inner().reached() < positions.end - 1 {
             log.tail(Start::At(positions.end - 1)).next().await?;
         }
-        if finds(log, positions, is_read::<F>).await? {
+        if finds(log, positions, |entry| reads::<F>(entry) == Some(true)).await? {
             return Ok(Answer::Yes);
         }
     }
@@ -172,45 +192,50 @@ async fn would_get<F: Fold>(log: &Log, ranges: Vec<Range<u64>>) -> Result<Answer
 }
 
 /// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`.
-/// `Perhaps`: it would have to wait longer than that for one.
+/// `Perhaps`: also if it would have to wait longer than that for one.
 async fn would_miss<F: Fold>(
     log: &Log,
     from: u64,
     progress: &Progress,
     patience: Duration,
 ) -> Result<Answer, LogError> {
-    let is_lacking = |entry: &Entry| match entry {
+    let lacks = |entry: &Entry| match entry {
         // It has had these, if only to refuse them. A new state would find a gap, and may end there.
         Entry::Lost { positions, why: Gone::Damaged }
             if !among(progress, positions).all(Skipped::is_lost) =>
         {
-            true
+            progress.has_applied(positions.clone()).max(Answer::Perhaps)
         }
-        Entry::Lost { positions, .. } => !progress.has_skipped(positions),
+        Entry::Lost { positions, why: Gone::Damaged } => progress.has_applied(positions.clone()),
+        // Then a newer snapshot is likely to have them, which may have come just now.
+        Entry::Lost { positions, .. } => progress.has_applied(positions.clone()).min(Answer::Perhaps),
         // The events of channels and of the bus are in no state.
-        Entry::Record(record) if record.value.starts_with(Events::PREFIX) => false,
-        // An earlier version may have read it, and its state was migrated.
-        Entry::Record(record) => {
-            !reads::<F>(&record.value) && !progress.has_skipped(&(record.position..record.position + 1))
+        Entry::Record(record)
+            if record.value.starts_with(Events::PREFIX) || reads::<F>(entry) != Some(false) =>
+        {
+            Answer::No
         }
+        // An earlier version may have read it, and its state was migrated.
+        Entry::Record(record) => progress.has_applied(record.position..record.position + 1),
     };
-    let positions = from..progress.next();
-    let found = finds(log, positions.clone(), is_lacking);
-    Ok(match rt::first(found, is_stuck(log.shelf(), &positions, patience)).await {
-        Ok(Ok(true)) => Answer::Yes,
-        Ok(Ok(false)) => Answer::No,
-        Ok(Err(why)) => return Err(why),
-        Err(()) => Answer::Perhaps,
-    })
+    let (positions, mut answer) = (from..progress.next(), Answer::No);
+    let found = finds(log, positions.clone(), |entry| {
+        answer = answer.max(lacks(entry));
+        answer == Answer::Yes
+    });
+    let ended = rt::first(found, is_stuck(log.shelf(), &positions, patience)).await;
+    match ended {
+        _ if answer > Answer::No && net_proto::planted!(DoubtCosts) => Ok(Answer::Yes),
+        Ok(found) => found.map(|_| answer),
+        Err(()) => Ok(Answer::Perhaps),
+    }
 }
 
-fn is_read<F: Fold>(entry: &Entry) -> bool {
-    matches!(entry, Entry::Record(record) if reads::<F>(&record.value))
-}
-
-/// Or passes it over.
-fn reads<F: Fold>(record: &[u8]) -> bool {
-    catch_unwind(AssertUnwindSafe(|| decode::<F>(record).is_none_or(|read| read.is_ok()))).unwrap_or(false)
+/// Whether this program reads the record of this entry. `None`: it passes that over, as an event or one of another family.
+fn reads<F: Fold>(entry: &Entry) -> Option<bool> {
+    let Entry::Record(record) = entry else { return Some(false) };
+    catch_unwind(AssertUnwindSafe(|| decode::<F>(&record.value).map(|read| read.is_ok())))
+        .unwrap_or(Some(false))
 }
 
 /// Whether the log has a record that was skipped as damaged; or as unreadable, and this program reads it, though its version may be the same.
@@ -223,10 +248,17 @@ async fn is_restored<F: Fold>(log: &Log, progress: &Progress) -> Result<bool, Lo
         }
     }
     let unreadable = Vec::from_iter(progress.skipped().filter(|it| it.is_unreadable()));
-    for Skipped { positions, .. } in unreadable.into_iter().rev().take(RETRIED) {
+    // A long row must not take all the time before the others have had a try.
+    let tries = [1, OF_EACH].map(|count| unreadable.iter().rev().take(RETRIED).map(move |it| (it, count)));
+    for (skipped, count) in Vec::from_iter(tries.into_iter().flatten()) {
+        let Range { start, end } = skipped.positions;
+        // Of a merged range it may have applied all but the first and the last.
+        let positions =
+            start..if skipped.is_exact() || net_proto::planted!(MergedRetried) { end } else { start + 1 };
         let first = first_in(log, positions.clone(), |entry| matches!(entry, Entry::Record(_))).await?;
         let Some(Entry::Record(first)) = first else { continue };
-        if finds(log, first.position..positions.end.min(first.position + OF_EACH), is_read::<F>).await? {
+        let positions = first.position..positions.end.min(first.position + count);
+        if finds(log, positions, |entry| reads::<F>(entry) != Some(false)).await? {
             return Ok(true);
         }
     }
@@ -234,7 +266,11 @@ async fn is_restored<F: Fold>(log: &Log, progress: &Progress) -> Result<bool, Lo
 }
 
 /// Whether the log has such an entry at these positions, which are all durable.
-async fn finds(log: &Log, positions: Range<u64>, is_it: impl Fn(&Entry) -> bool) -> Result<bool, LogError> {
+async fn finds(
+    log: &Log,
+    positions: Range<u64>,
+    is_it: impl FnMut(&Entry) -> bool,
+) -> Result<bool, LogError> {
     Ok(first_in(log, positions, is_it).await?.is_some())
 }
 
@@ -242,7 +278,7 @@ async fn finds(log: &Log, positions: Range<u64>, is_it: impl Fn(&Entry) -> bool)
 async fn first_in(
     log: &Log,
     positions: Range<u64>,
-    is_it: impl Fn(&Entry) -> bool,
+    mut is_it: impl FnMut(&Entry) -> bool,
 ) -> Result<Option<Entry>, LogError> {
     let (mut tail, mut next) = (log.tail(Start::At(positions.start)), positions.start);
     // They may end with records that no reader sees.

@@ -154,7 +154,9 @@ async fn ask(
     is_rival: impl Fn(&EntityId) -> bool + Copy,
 ) -> Result<Nodes, Nodes> {
     let all: Vec<EntityId> = mesh.inner.known.read(|known| {
-        let lasting = known.nodes().filter(|(_, node)| node.lasts).map(|(id, _)| *id);
+        let nodes =
+            known.nodes().take(if net_proto::planted!(ClientsWitness) { WITNESSES } else { usize::MAX });
+        let lasting = nodes.filter(|(_, node)| node.lasts).map(|(id, _)| *id);
         lasting.filter(|id| !(dead.contains(id) && is_lost(known, id))).take(WITNESSES).collect()
     });
     let hear = |id: EntityId| async move {

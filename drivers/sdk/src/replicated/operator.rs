@@ -311,7 +311,7 @@ async fn obey_while_allowed(mesh: Mesh, by: EntityId, name: String, order: Order
     }
     tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
     let revoked = async {
-        while allow(&mesh, by, &name, right).await.is_ok() {
+        while allow(&mesh, by, &name, right).await.is_ok() || net_proto::planted!(RightOutlasted) {
             pause(&mesh, AGAIN).await;
         }
     };

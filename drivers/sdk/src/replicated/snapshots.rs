@@ -96,6 +96,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         in_vain: BTreeMap::new(),
         patience: Patience::default(),
         is_refused: false,
+        retried: BTreeSet::new(),
     };
     let (group, wishes) = (group.clone(), shelf.wishes.clone());
     drop(rt::spawn_on(mesh.rt(), async move {
@@ -135,8 +136,8 @@ impl Drop for Running {
 enum News {
     /// The snapshot has arrived, with these chunks; `None`: its fetch failed.
     Fetched(Saved, Option<List>),
-    /// The disk did not take what was fetched.
-    Refused,
+    /// The disk did not take what was fetched of this fold.
+    Refused(String),
     Damaged(Saved),
     /// Its fetch makes no progress.
     Stalled(Saved),
@@ -211,6 +212,8 @@ struct Keeper {
     patience: Patience,
     /// The disk has refused a snapshot, and no other was tried since.
     is_refused: bool,
+    /// The folds of which it has refused the last fetch.
+    retried: BTreeSet<String>,
 }
 
 impl Keeper {
@@ -454,12 +457,16 @@ impl Keeper {
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be kept now");
                         self.refused(true);
+                        self.retried.insert(saved.name.clone());
                         self.discard(saved).await;
                         rt::sleep(AGAIN).await;
                     }
                 }
             }
-            News::Refused => self.refused(true),
+            News::Refused(name) => {
+                self.refused(true);
+                self.retried.insert(name);
+            }
             News::InVain(name) => _ = self.in_vain.insert(name, rt::now()),
             News::Damaged(saved) if self.held(&saved.name) == Some(&saved) => {
                 self.lose(saved).await;
@@ -774,7 +781,7 @@ impl Keeper {
     }
 
     fn fetch(&mut self, saved: &Saved, blob: BlobId, from: Vec<EntityId>) {
-        let is_retry = self.is_refused && !net_proto::planted!(RetryIsHeadway);
+        let is_retry = self.retried.remove(&saved.name);
         // There may be room by now, and then this may need others to wait.
         self.refused(false);
         let (store, port, tells, wanted) =
@@ -784,18 +791,12 @@ impl Keeper {
         port.tell(Command::FetchUrgently { shelf: on.shelf, blob, from });
         let task = rt::spawn(async move {
             let has_moved = AtomicBool::new(false);
-            // To come as far as the disk has let it before is no headway.
-            let stored = |is_further: bool| {
-                if is_further || !is_retry {
-                    group.fetched();
-                }
-            };
-            let taking = store.take(&wanted, &port, &events, &has_moved, stored);
+            let taking = store.take(&wanted, &port, &events, &has_moved, is_retry, || group.fetched());
             let taken = rt::first(taking, watch(&wanted, &has_moved, &tells)).await;
             let taken = taken.unwrap_or_else(|never| match never {});
             let list = taken.inspect_err(|why| {
                 tracing::warn!(fold = %wanted.name, %why, "a snapshot cannot be fetched now");
-                _ = tells.try_send(News::Refused);
+                _ = tells.try_send(News::Refused(wanted.name.clone()));
             });
             let list = list.ok().flatten();
             if list.is_none() {

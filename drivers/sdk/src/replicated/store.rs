@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use net_proto::codec::Wire;
@@ -20,6 +21,9 @@ use crate::rt;
 
 /// Bytes of a chunk. All cut alike, so whoever has a snapshot can make its list.
 const CHUNK: usize = 256 << 10;
+/// To write again what an earlier fetch has left counts as headway only after so long, and not if the disk has refused that one. A member
+/// without room for more does it at each try and at each start; but one that is slow must still be waited for.
+const REWRITING: Duration = Duration::from_secs(20);
 
 /// The chunks of a snapshot; `None` if it is larger than 7 GiB.
 pub(super) fn list_of(bytes: &[u8]) -> Option<List> {
@@ -239,17 +243,16 @@ impl Store {
 
     /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: it is whole and durable, and can be
     /// [kept](Self::keep). `has_moved` is set whenever a chunk comes, or one that was there is checked; `stored` is called for each that is written.
-    /// `stored` hears of each chunk, and whether it lies behind the part that was there.
     pub async fn take(
         &self,
         saved: &Saved,
         port: &Port<Exchange>,
         events: &Events<Exchange>,
         has_moved: &AtomicBool,
-        stored: impl Fn(bool),
+        is_retry: bool,
+        stored: impl Fn(),
     ) -> Result<Option<List>, StateError> {
         let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
-        let mut had = 0;
         while let Some(event) = events.next().await {
             if matches!(event, Event::Came { .. } | Event::Wanted { .. }) {
                 has_moved.store(true, Ordering::Relaxed);
@@ -257,14 +260,17 @@ impl Store {
             match event {
                 Event::Came { item: 0, bytes, .. } => {
                     let (Ok(came), len) = (List::decode_exact(&bytes), self.len(&file).await?) else { break };
-                    (list, had) = (came, len);
+                    list = came;
+                    let long = rt::now() + REWRITING;
                     // After a sync that failed, chunks can be read, but no later one brings them to the disk.
                     for offset in (0..len.min(list.size())).step_by(CHUNK) {
                         let data = self.read(&file, offset, (len - offset).min(CHUNK as u64)).await?;
                         let write = StoreOp::Write { file: file.clone(), offset, data };
                         self.run([open(&file), write, StoreOp::Sync { file: file.clone() }]).await?;
                         has_moved.store(true, Ordering::Relaxed);
-                        stored(false);
+                        if !is_retry && long <= rt::now() || net_proto::planted!(RetryIsHeadway) {
+                            stored();
+                        }
                     }
                     // The exchange checks each before it counts.
                     let there =
@@ -278,7 +284,7 @@ impl Store {
                     ops.extend(list.places(item).map(|place| write(place.start)));
                     ops.push(StoreOp::Sync { file: file.clone() });
                     self.run(ops).await?;
-                    stored(list.places(item).any(|place| place.end > had));
+                    stored();
                     port.tell(Command::Stored { shelf, item, ok: true });
                 }
                 Event::Wanted { ticket, item, offset, len, .. } => {

@@ -20,8 +20,8 @@ pub enum Answer {
 /// What a state [lacks beside](Progress::lack_beside) another one. Records that it has not come to yet are no lack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lack {
-    /// Whether the other one has applied a record that was [lost](Skipped::is_lost) to this one, or [unreadable](Skipped::is_unreadable).
-    /// One of which it has forgotten what came of it counts as applied: it would remember longer that it had lacked that.
+    /// Whether the other one [has applied](Progress::has_applied) a record that was [lost](Skipped::is_lost) to this one, or
+    /// [unreadable](Skipped::is_unreadable).
     pub applied: Answer,
     /// The positions of such records to which the other one has not come yet, ascending.
     pub coming: Vec<Range<u64>>,
@@ -41,38 +41,46 @@ impl Progress {
     pub fn lack_beside(&self, other: &Self) -> Lack {
         let mut lack = Lack::default();
         for skipped in self.skipped() {
-            for (positions, is_sure) in parts(skipped) {
-                for (positions, outcome) in other.outcomes(positions) {
-                    match outcome {
-                        Outcome::Skipped(_) => {}
-                        _ if skipped.is_refused() => lack.has_refused = true,
-                        Outcome::Applied if is_sure => lack.applied = Answer::Yes,
-                        Outcome::Forgotten if is_sure && other.range_at(positions.start).is_none() => {
-                            lack.applied = Answer::Yes;
-                        }
-                        Outcome::Coming if is_sure => lack.coming.push(positions),
-                        _ => lack.applied = lack.applied.max(Answer::Perhaps),
-                    }
+            if skipped.is_refused() {
+                lack.has_refused |= !other.has_skipped(&skipped.positions);
+                continue;
+            }
+            for (Range { start, end }, is_sure) in parts(skipped) {
+                let coming = start.max(other.through.saturating_add(1))..end;
+                let applied = other.has_applied(start..end);
+                if is_sure {
+                    lack.applied = lack.applied.max(applied);
+                    lack.coming.extend(Some(coming).filter(|it| !it.is_empty()));
+                } else if applied > Answer::No || !coming.is_empty() {
+                    lack.applied = lack.applied.max(Answer::Perhaps);
                 }
             }
         }
         lack
     }
 
-    fn range_at(&self, position: u64) -> Option<&Skipped> {
-        self.skipped().find(|it| it.positions.contains(&position))
+    /// Whether one of these records is in the state. One counts that is [forgotten](Outcome::Forgotten): had it been lost or unreadable, that
+    /// would be remembered longer.
+    pub fn has_applied(&self, positions: Range<u64>) -> Answer {
+        let is_merged = |position| self.skipped().any(|it| it.positions.contains(&position));
+        let each = self.outcomes(positions).map(|(position, outcome)| match outcome {
+            Outcome::Skipped(_) | Outcome::Coming => Answer::No,
+            Outcome::Forgotten if is_merged(position) => Answer::Perhaps,
+            Outcome::Forgotten | Outcome::Applied => Answer::Yes,
+        });
+        each.max().unwrap_or_default()
     }
 
-    /// These positions, cut wherever their outcome may change.
-    fn outcomes(&self, Range { mut start, end }: Range<u64>) -> impl Iterator<Item = (Range<u64>, Outcome)> {
+    /// Of the first of these positions, and of each at which it may change.
+    fn outcomes(&self, Range { mut start, end }: Range<u64>) -> impl Iterator<Item = (u64, Outcome)> {
         core::iter::from_fn(move || {
             let index = self.skipped.partition_point(|it| it.positions.end <= start);
             let edges =
                 self.skipped.get(index).into_iter().flat_map(|it| [it.positions.start, it.positions.end]);
             let edges = edges.chain([self.through.saturating_add(1)]);
             let edge = edges.filter(|edge| *edge > start).fold(end, u64::min);
-            let positions = core::mem::replace(&mut start, edge)..edge;
-            (!positions.is_empty()).then(|| (positions.clone(), self.outcome(positions.start)))
+            let first = core::mem::replace(&mut start, edge);
+            (first < edge).then(|| (first, self.outcome(first)))
         })
     }
 }

@@ -213,7 +213,7 @@ impl Intake {
             *now
         };
         if last.is_none_or(|last| (from..=end).contains(&last)) {
-            *now = end + u64::from(run.len());
+            *now = end + if planted!(RunCountsOne) { 1 } else { u64::from(run.len()) };
             self.names.extend(is_named.then_some((run.producer, *now)));
             if self.names.len() > NAMES
                 && let Some((_, at)) = self.names.pop_front()

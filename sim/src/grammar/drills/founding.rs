@@ -1,13 +1,17 @@
 //! Who founds a log, for whom that waits, and who votes then.
 
+use std::sync::Arc;
+
 use net_sdk::{LogError, Mesh, pred, rt};
 
 use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
+use crate::fleet::identity;
 use crate::grammar::work::ms;
+use crate::null::Null;
 use crate::plan::DiskFault;
 use crate::sometimes;
-use crate::world::World;
+use crate::world::{World, default_addr};
 
 /// Else tags or lanes do what the notes of the witnesses are for.
 pub(super) const ONLY_NOTED: &str = "only the notes of witnesses tell of a founder";
@@ -252,4 +256,23 @@ pub(super) fn unread_copy(crew: &mut Crew) -> Outcome {
     crew.open(&[SPARE])?;
     crew.have_opened(&VOTERS, &calls)?;
     crew.has_all(1)
+}
+
+/// More nodes without a directory than there are witnesses, and with the smallest ids.
+pub(super) fn clients_first(crew: &mut Crew) -> Outcome {
+    VOTERS.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
+    let (seed, invite) = (crew.world.seed(), crew.mesh(DESK)?.invite());
+    let (mut keys, mut clients) = (Vec::from_iter(100..400), Vec::new());
+    keys.sort_by_cached_key(|key| identity(seed, *key).id());
+    for key in &keys[..16] {
+        let node = crew.world.host();
+        let builder = Mesh::builder().bind(default_addr(node)).identity(identity(seed, *key));
+        let builder = builder.config(|config| config.ciphers = Arc::new(Null)).join(&invite);
+        clients.push(crew.does(node, "error: a client starts", async move { builder.start().await })?);
+    }
+    crew.world.run_for(2 * WATCH)?;
+    crew.cuts(1, true);
+    let calls = crew.begin_to_open(&[1], &|log| log.replicas(1))?;
+    crew.open_as(&[2], &|log| log.replicas(1))?;
+    crew.wait("one: a node that is cut off founds no second log", 3 * WATCH, &calls)
 }

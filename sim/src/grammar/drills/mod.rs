@@ -5,6 +5,7 @@
 
 mod again;
 mod appends;
+mod calls;
 mod copies;
 mod crew;
 mod damage;
@@ -372,6 +373,18 @@ const ALL: &[(&str, Drill)] = &[
     ("a state has forgotten a record that another one lacks", rivals::forgetful),
     ("a learner is full beside one that keeps trying a snapshot", stuck::keeps_trying),
     ("an update is taken back beside a learner that does not get started", updates::learner_starting),
+    ("a member asks for the latest behind a record of its own", calls::behind_own),
+    ("a copy that was closed is opened alone", calls::closed),
+    ("a condition names each record of a call", calls::conditions),
+    ("a right ends while an order waits", calls::revoked),
+    ("each way to open a copy follows each other one", calls::openings),
+    ("the times of a database are held against the clock", calls::times),
+    ("many clients have smaller ids than the founders", founding::clients_first),
+    ("an update passes a record that its state has never had", rivals::never_had),
+    ("an updated state still has a file of the old version", rivals::stale_file),
+    ("a state is opened that has merged what it could not read", rivals::merged),
+    ("records are trimmed while an update looks at them", rivals::trimmed_meanwhile),
+    ("a record is lost behind the snapshot of an update", rivals::lost_meanwhile),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

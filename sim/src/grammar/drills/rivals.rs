@@ -2,10 +2,14 @@
 
 use net_proto::fold::MAX_SKIPPED;
 
-use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::damage::ruin;
 use super::tally::{self, ANEW, Kind, LENIENT, NEW, NEW_LENIENT, OLD, PATCHED};
 use crate::grammar::work::ms;
+use crate::plan::DiskFault;
+
+/// No program reads it.
+const JUNK: &[u8] = b"a record of no kind";
 
 /// In a commit of its own.
 fn apart(crew: &mut Crew, kind: Kind) -> Outcome<u64> {
@@ -158,7 +162,7 @@ pub(super) fn behind_first(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], OLD)?;
     apart(crew, Kind::Plain)?;
     let is_lost = crew.case([true, false]);
-    let (junk, log) = (b"a record of no kind".to_vec(), crew.log(1));
+    let (junk, log) = (JUNK.to_vec(), crew.log(1));
     let mut kinds = vec![Kind::Novel, Kind::Novel, Kind::Plain];
     let mut due = Vec::new();
     if is_lost {
@@ -232,8 +236,7 @@ pub(super) fn second_of_row(crew: &mut Crew) -> Outcome {
     crew.found(keep)?;
     crew.compute(&[1], OLD)?;
     crew.compute(&[2], PATCHED)?;
-    let log = crew.log(1);
-    crew.does(1, "available: a record is confirmed", async move { log.append("of no kind")?.await })?;
+    append_all(crew, vec![JUNK.into()])?;
     let novel = crew.appends(1, Kind::Novel, 0)?;
     crew.appends(1, Kind::Bold, 0)?;
     if keep == ALL {
@@ -252,9 +255,7 @@ pub(super) fn second_of_row(crew: &mut Crew) -> Outcome {
 /// A state has refused so many records that it has forgotten what came of an early one. The other state could not read that, or has lost it.
 pub(super) fn forgetful(crew: &mut Crew) -> Outcome {
     let refuses = |crew: &mut Crew| {
-        let records = vec![[Kind::Plain.record(0), Kind::Bold.record(0)]; MAX_SKIPPED + 1].concat();
-        let log = crew.log(1);
-        crew.does(1, "available: records are confirmed", async move { log.append_all(&records)?.await })?;
+        append_all(crew, in_turn(Kind::Bold))?;
         crew.account(1).and_then(|_| crew.rests(1))
     };
     crew.found(ALL)?;
@@ -271,4 +272,116 @@ pub(super) fn forgetful(crew: &mut Crew) -> Outcome {
     ruin(crew, |crew| crew.account(2).map(drop))?;
     crew.compute(&[2], OLD)?;
     keeps(crew, 1, LENIENT, novel)
+}
+
+/// So many pairs that a state forgets what came before them.
+fn in_turn(kind: Kind) -> Vec<Vec<u8>> {
+    vec![[Kind::Plain.record(0), kind.record(0)]; MAX_SKIPPED + 10].concat()
+}
+
+fn append_all(crew: &mut Crew, records: Vec<Vec<u8>>) -> Outcome {
+    let log = crew.log(1);
+    crew.does(1, "available: records are confirmed", async move { log.append_all(&records)?.await }).map(drop)
+}
+
+/// Behind the snapshot of an update is a record that no state has had: nobody reads it, and the old one has forgotten that; or it is lost.
+pub(super) fn never_had(crew: &mut Crew) -> Outcome {
+    crew.found(16 << 20)?;
+    crew.compute(&[1, 2], OLD)?;
+    apart(crew, Kind::Plain)?;
+    crew.install(&[1], NEW_LENIENT)?;
+    crew.world.run_for(WATCH)?;
+    let novel = apart(crew, Kind::Novel)?;
+    if crew.case([true, false]) {
+        append_all(crew, [vec![Kind::Plain.record(0), JUNK.into()], in_turn(Kind::Novel)].concat())?;
+        crew.account(2)?;
+        crew.closes(2)?;
+        crew.open(&[2])?;
+    } else {
+        let record = crew.record(Kind::Novel, 0);
+        [Kind::Novel, Kind::Plain, Kind::Plain]
+            .into_iter()
+            .try_for_each(|kind| apart(crew, kind).map(drop))?;
+        crew.account(2)?;
+        // It makes no other snapshot.
+        crew.kills(1);
+        [2, 3].into_iter().try_for_each(|node| crew.closes(node))?;
+        VOTERS.into_iter().try_for_each(|node| crew.damages(node, &record))?;
+        crew.open(&VOTERS)?;
+    }
+    keeps(crew, 2, NEW_LENIENT, novel)
+}
+
+/// One of its two files is still of the old version when it is opened again, and a shorter state is passed on.
+pub(super) fn stale_file(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    for _ in 0..2 {
+        crew.compute(&[1], LENIENT)?;
+        crew.appends(1, Kind::Bold, 0)?;
+        crew.account(1)?;
+        crew.rests(1)?;
+    }
+    crew.compute(&[1], NEW_LENIENT)?;
+    let lost = ruin(crew, |crew| crew.account(1).map(drop))?;
+    crew.appends(1, Kind::Plain, 0)?;
+    passes_on_short(crew, 1 << 20, NEW_LENIENT, lost)?;
+    keeps(crew, 1, NEW_LENIENT, lost)
+}
+
+/// A state remembers one record that nobody reads, or a range with two of those and an applied one. Its disk is slow when it is opened again.
+pub(super) fn merged(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    (0..12).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    let early = vec![[JUNK.into(), Kind::Plain.record(0)]; crew.case([2, 1])].concat();
+    append_all(crew, [early, in_turn(Kind::Bold)].concat())?;
+    crew.account(1)?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.folder(1, RECORDS).worsen(0, &DiskFault::Slow(ms(200)));
+    let end = crew.world.now() + WATCH;
+    crew.compute(&[1], OLD)?;
+    crew.holds("state: an opening does not read the log from its first record", crew.world.now() < end)
+}
+
+/// Records behind the snapshot of an update go as the next member is updated: the first one is back, and makes another snapshot.
+pub(super) fn trimmed_meanwhile(crew: &mut Crew) -> Outcome {
+    // A file has a quarter of that, so it takes far longer to read than to remove.
+    let megabytes = crew.case([32, 24]);
+    crew.found(megabytes * 1_000_000)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.install(&[1], NEW)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(1)?;
+    let novel = crew.appends(2, Kind::Novel, 0)?;
+    (0..2 * megabytes).try_for_each(|_| crew.appends(2, Kind::Plain, 1_000_000).map(drop))?;
+    crew.account(2)?;
+    crew.closes(2)?;
+    crew.open(&[1, 2])?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(40)));
+    let _opening = crew.has_begun(1, tally::open(crew.log(1), NEW))?;
+    keeps(crew, 2, NEW, novel)
+}
+
+/// All voters lose a record behind the snapshot of an update. The updated member has it, and so has the next one, which lacks others.
+pub(super) fn lost_meanwhile(crew: &mut Crew) -> Outcome {
+    crew.found(1 << 20)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.install(&[1], NEW)?;
+    crew.world.run_for(WATCH)?;
+    for kind in [Kind::Novel, Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain] {
+        apart(crew, kind)?;
+    }
+    [1, 2].into_iter().try_for_each(|node| crew.account(node).map(drop))?;
+    // It does not get the last snapshot of the other one before it needs that.
+    crew.closes(2)?;
+    all_lose(crew, &Kind::Marked.record(0))?;
+    let time = crew.case([20, 200]);
+    crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(time)));
+    crew.open(&VOTERS)?;
+    crew.compute(&[1, 2], NEW)?;
+    crew.agree(&[1, 2], &[])
 }

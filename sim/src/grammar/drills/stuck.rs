@@ -2,8 +2,9 @@
 
 use net_proto::replica::Saved;
 use net_sdk::log::WhenFull;
+use net_sdk::rt;
 
-use super::crew::{ALL, Crew, KEEP, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, LOG, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, APART, Kind, NEW, OLD};
 use crate::disk::Disk;
 use crate::grammar::work::ms;
@@ -241,25 +242,28 @@ pub(super) fn slow_leader(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-/// A new learner has no room for the snapshot, and tries each second; or its disk hangs. A full one needs the next snapshot of the leader, which
+/// A new learner has no room for the snapshot. Its slow disk takes long for each try, or its program opens the log anew each 30 s. A full one needs the next snapshot of the leader, which
 /// takes some seconds to fetch that.
 pub(super) fn keeps_trying(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.elects(2)?;
     crew.compute(&[1], OLD)?;
+    let is_slow = crew.case([false, true]);
     (0..6).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
-    (0..12).try_for_each(|_| crew.floods(1))?;
+    (0..20).try_for_each(|_| crew.floods(1))?;
     crew.open_as(&[SMALL], &|log| log.learner().when_full(WhenFull::Trim))?;
-    Disk::share(&[RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(SMALL, which)).each_ref(), 4 << 20);
+    Disk::share(&[RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(SMALL, which)).each_ref(), 5 << 20);
     crew.world.run_for(WATCH)?;
     crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(400)));
     crew.mesh(SPARE)?;
-    if crew.case([true, false]) {
-        crew.folder(SPARE, SNAPSHOTS).resize(300 << 10);
-    } else {
-        crew.folder(SPARE, SNAPSHOTS).stall();
+    crew.folder(SPARE, SNAPSHOTS).resize(if is_slow { 540 << 10 } else { 300 << 10 });
+    if is_slow {
+        crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(1_500)));
     }
-    let _opening = crew.begin_to_open(&[SPARE], &|log| log.learner())?;
+    let (mesh, patience) = (crew.mesh(SPARE)?, if is_slow { 60 * MINUTE } else { MINUTE / 2 });
+    let _opening = crew.begins(SPARE, async move {
+        while !matches!(rt::timeout(patience, mesh.log(LOG).keep(KEEP).learner().open()).await, Ok(Ok(_))) {}
+    });
     crew.world.run_for(WATCH)?;
     let end = crew.world.now() + MINUTE;
     while !crew.status(SMALL)?.is_full {
@@ -268,5 +272,5 @@ pub(super) fn keeps_trying(crew: &mut Crew) -> Outcome {
     }
     (0..3).try_for_each(|_| crew.floods(1))?;
     let last = crew.log(1).last();
-    crew.shows(SMALL, "room: a full learner goes on", 3 * MINUTE, &|it| !it.is_full && it.committed >= last)
+    crew.shows(SMALL, "room: a full learner goes on", 5 * MINUTE, &|it| !it.is_full && it.committed >= last)
 }

@@ -28,16 +28,18 @@ impl Lease {
             (self.since, self.exempt) = (None, 0);
         }
         self.idle = (!is_wanted).then(|| self.idle.unwrap_or(now));
+        let has_run_out = self.since.is_some_and(|since| since + TERM <= now);
         // A member may get no chunk at all unless it is waited for, so it has another chance.
-        if self.since.take_if(|since| *since + 2 * TERM <= now).is_some() && !planted!(LeaseEndsFetch) {
+        self.since.take_if(|since| is_renewed || *since + 2 * TERM <= now);
+        if has_run_out && self.since.is_none() && !planted!(LeaseEndsFetch) {
             self.exempt = applied;
         }
-        self.since = self.since.filter(|_| !is_renewed).or(is_wanted.then_some(now));
+        self.since = self.since.or(is_wanted.then_some(now));
         self.due = self.since.map(|since| since + TERM).filter(|end| is_wanted && now < *end);
         self.due.is_some() || is_wanted && planted!(StuckAwaited)
     }
 
-    /// The copy still takes snapshots up to this position: it may have begun to fetch them in the pause, and need longer than that.
+    /// The copy still takes snapshots up to this position: it may have begun to fetch them while the lease had run out, and need longer.
     pub const fn exempt(&self) -> u64 {
         self.exempt
     }
@@ -91,10 +93,11 @@ mod tests {
             (169, true, false, None, 0),
             (170, true, false, Some(230), 170),
             (230, true, false, None, 170),
-            (240, true, true, Some(300), 170),
-            (250, false, false, None, 170),
-            (259, true, false, Some(300), 170),
-            (260, false, false, None, 170),
+            (240, true, true, Some(300), 240),
+            (245, true, true, Some(305), 240),
+            (250, false, false, None, 240),
+            (259, true, false, Some(305), 240),
+            (260, false, false, None, 240),
             (270, true, false, Some(330), 0),
         ] {
             let lasts = lease.lasts(at(now), is_wanted, is_renewed, now);
