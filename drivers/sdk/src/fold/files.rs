@@ -12,7 +12,8 @@ use net_shell::log::value_record;
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
 
-use super::{Fold, FoldError, Held, Old, restored};
+use super::restored::{self, Label};
+use super::{Fold, FoldError, Held, Old};
 use crate::log::{Log, LogError};
 use crate::rt;
 
@@ -176,19 +177,6 @@ async fn list(runtime: &dyn Runtime, folder: &Path) -> Result<Stored, LogError> 
 
 /// Which of the two files count, and the newest state that can be used.
 type Loaded<F> = (Slots, Option<(F, Progress)>);
-
-/// What any program can read of a snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Label {
-    pub through: u64,
-    pub version: u8,
-}
-
-impl Label {
-    pub fn of(snapshot: &Snapshot) -> Self {
-        Self { through: snapshot.progress.through(), version: Old(&snapshot.state).version() }
-    }
-}
 
 /// Reads the snapshots of a fold, and says how many bytes the larger one has, and which there are.
 pub(super) async fn load<F: Fold>(

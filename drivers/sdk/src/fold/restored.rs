@@ -8,7 +8,6 @@ use std::time::Duration;
 use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Answer, Lack, Progress, Skipped, Snapshot};
 
-use super::files::Label;
 use super::record::decode;
 use super::{Fold, Old};
 use crate::log::losses::Losses;
@@ -24,6 +23,19 @@ pub(super) const SEARCH: Duration = Duration::from_secs(12);
 const RETRIED: usize = 16;
 /// So many records are tried of each. Those of another fold may be millions.
 const OF_EACH: u64 = 256;
+
+/// What any program can read of a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Label {
+    pub through: u64,
+    pub version: u8,
+}
+
+impl Label {
+    pub fn of(snapshot: &Snapshot) -> Self {
+        Self { through: snapshot.progress.through(), version: Old(&snapshot.state).version() }
+    }
+}
 
 /// Whether it may lack records of members that were updated before this one.
 pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {

@@ -118,7 +118,7 @@ pub(super) struct Task<F: Fold> {
     /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
     is_updated: bool,
     /// The newest snapshot of another version that it has come across. If it does not go on from that, it cannot read it.
-    foreign: Option<files::Label>,
+    foreign: Option<super::restored::Label>,
     /// Its other file may have the state of an update that was taken back. The next attempt must not go on from that.
     has_abandoned: bool,
     /// It was told that the state lacks records which could not be read.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use net_proto::fold::{Answer, Pace, Progress, Snapshot};
 
 use super::{AGAIN, Batch, Stop, Task, can_miss, state};
-use crate::fold::files::Label;
+use crate::fold::restored::Label;
 use crate::fold::{Fold, files, restored};
 use crate::log::shelf::{Ask, Shelf};
 use crate::log::{Entry, Gone, Log, LogError, Start};
