@@ -18,7 +18,7 @@ const VERSION: u8 = 1;
 const RELAY: u8 = 0x20;
 /// From here on the types of frames that have a length and nothing else.
 const EXTENSION: u8 = 0x40;
-/// What a longer datagram relays is not searched for frames of Raft: it may end in the middle of one.
+/// A longer datagram that is no packet of an association is not searched for frames of Raft.
 const SHORT: usize = 256;
 /// Bytes of the type, log, copy and term of such a frame (`docs/protocol/replica.md`).
 const RAFT_HEAD: usize = 25;
@@ -27,16 +27,20 @@ const RAFT_HEAD: usize = 25;
 /// Other bytes that look so name no copy.
 pub(crate) fn raft_heads(data: &[u8]) -> impl Iterator<Item = Head<'_>> {
     let parts = match frames(data) {
-        Some(frames) => {
-            let mut ranges = carried(frames);
-            // What is relayed stands behind those.
-            let rest = ranges.last().map_or(0, |last| last.end)..frames.len();
-            ranges.extend((data.len() <= SHORT).then_some(rest));
-            Vec::from_iter(ranges.into_iter().map(|range| &frames[range]))
-        }
+        Some(frames) => streams(frames),
         None => Vec::from_iter((data.len() <= SHORT).then_some(data)),
     };
     parts.into_iter().flat_map(heads_in)
+}
+
+/// What streams carry in a packet, and in the one that it relays. The bytes between would pass for the beginning of a frame that is cut.
+fn streams(outer: &[u8]) -> Vec<&[u8]> {
+    let (ranges, rest) = walk(outer);
+    let inner = match rest {
+        [RELAY, head, rest @ ..] => rest.get(4 * usize::from(head >> 3 & 7)..).and_then(frames),
+        _ => None,
+    };
+    ranges.into_iter().map(|range| &outer[range]).chain(inner.into_iter().flat_map(streams)).collect()
 }
 
 /// The frames among those, but for batches.
@@ -114,8 +118,14 @@ const fn layout(kind: u8) -> Option<&'static [u8]> {
 /// Where the frames of a packet hold what streams carry. What a frame cuts goes on in another one, and what stands behind it here is
 /// something else.
 pub(crate) fn carried(frames: &[u8]) -> Vec<Range<usize>> {
-    let (mut r, mut found) = (Reader::new(frames), Vec::new());
+    walk(frames).0
+}
+
+/// The same, and all from the first frame on that has no [`layout`].
+fn walk(frames: &[u8]) -> (Vec<Range<usize>>, &[u8]) {
+    let (mut r, mut found, mut rest) = (Reader::new(frames), Vec::new(), frames);
     let mut next = || -> Option<Option<Range<usize>>> {
+        rest = r.rest();
         if *r.rest().first()? >= EXTENSION {
             r.varint("type").ok()?;
             return r.bytes(frames.len(), "extension").ok().map(|_| None);
@@ -145,7 +155,7 @@ pub(crate) fn carried(frames: &[u8]) -> Vec<Range<usize>> {
     while let Some(held) = next() {
         found.extend(held);
     }
-    found
+    (found, rest)
 }
 
 /// The frames of a datagram, if it is a packet of an association.
@@ -228,6 +238,18 @@ mod tests {
         let head = [&[5][..], &[9; 16], &3_u64.to_le_bytes()].concat();
         let datagram = [&[DATA; HEADER][..], &frame(&head), &frame(&[7; 40]), &[0; TAG]].concat();
         assert_eq!(Vec::from_iter(raft_heads(&datagram).map(|it| it.bytes)), [head]);
+    }
+
+    #[test]
+    fn a_relayed_packet_is_read_by_its_frames() {
+        let packet = |frames: &[u8]| [&[DATA; HEADER][..], frames, &[0; TAG]].concat();
+        let relayed =
+            |frames: &[u8]| packet(&[&[0x01, RELAY, 1 << 3, 9, 9, 9, 9][..], &packet(frames)].concat());
+        let head = [&[5][..], &[9; 16], &3_u64.to_le_bytes()].concat();
+        let long = relayed(&[frame(&[7; SHORT]), frame(&head)].concat());
+        assert_eq!(Vec::from_iter(raft_heads(&long).map(|it| it.bytes)), [&head]);
+        // Stream, offset and length stand where the type and the first bytes of the log were.
+        assert_eq!(raft_heads(&relayed(&frame(&head[3..]))).count(), 0);
     }
 
     #[test]

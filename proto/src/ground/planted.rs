@@ -290,6 +290,8 @@ bugs! {
     UpdateTakesAny: "an updated state gives up its records for any snapshot of its version",
     BreakRenews: "snapshots are held back without end for a member that has no room for one, and keeps trying",
     RetryIsHeadway: "a member says that it gets on when it writes the same part of a snapshot again and again",
+    StaleRewritten: "a fetch begins by writing again all that is left of another snapshot",
+    OnePlaceCounts: "a fetch leaves out a chunk that an earlier one has left at only some of its places",
     LearnerVetoes: "an update is never taken back beside a learner that cannot check its snapshots",
     StaleFileCounts: "a state that is opened again is judged by its older file, of the version before",
     DoubtCosts: "an updated state keeps its gaps for the sake of a record that it has never had",

@@ -21,9 +21,9 @@ use crate::rt;
 
 /// Bytes of a chunk. All cut alike, so whoever has a snapshot can make its list.
 const CHUNK: usize = 256 << 10;
-/// To write again what an earlier fetch has left counts as headway only after so long, and not if the disk has refused that one. A member
+/// To go through what an earlier fetch has left counts as headway only after so long, and not if the disk has refused that one. A member
 /// without room for more does it at each try and at each start; but one that is slow must still be waited for.
-const REWRITING: Duration = Duration::from_secs(20);
+const RESUMING: Duration = Duration::from_secs(20);
 
 /// The chunks of a snapshot; `None` if it is larger than 7 GiB.
 pub(super) fn list_of(bytes: &[u8]) -> Option<List> {
@@ -254,28 +254,21 @@ impl Store {
     ) -> Result<Option<List>, StateError> {
         let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
         while let Some(event) = events.next().await {
-            if matches!(event, Event::Came { .. } | Event::Wanted { .. }) {
+            if matches!(event, Event::Came { .. }) {
                 has_moved.store(true, Ordering::Relaxed);
             }
             match event {
                 Event::Came { item: 0, bytes, .. } => {
-                    let (Ok(came), len) = (List::decode_exact(&bytes), self.len(&file).await?) else { break };
+                    let Ok(came) = List::decode_exact(&bytes) else { break };
                     list = came;
-                    let long = rt::now() + REWRITING;
-                    // After a sync that failed, chunks can be read, but no later one brings them to the disk.
-                    for offset in (0..len.min(list.size())).step_by(CHUNK) {
-                        let data = self.read(&file, offset, (len - offset).min(CHUNK as u64)).await?;
-                        let write = StoreOp::Write { file: file.clone(), offset, data };
-                        self.run([open(&file), write, StoreOp::Sync { file: file.clone() }]).await?;
+                    let long = rt::now() + RESUMING;
+                    let checked = || {
                         has_moved.store(true, Ordering::Relaxed);
                         if !is_retry && long <= rt::now() || net_proto::planted!(RetryIsHeadway) {
                             stored();
                         }
-                    }
-                    // The exchange checks each before it counts.
-                    let there =
-                        Has::new(list.count(), |item| list.place(item).is_some_and(|at| at.end <= len));
-                    port.tell(Command::There { shelf, there });
+                    };
+                    port.tell(Command::Skip { shelf, items: self.resume(&file, &list, checked).await? });
                     port.tell(Command::Stored { shelf, item: 0, ok: true });
                 }
                 Event::Came { item, bytes, .. } => {
@@ -287,22 +280,40 @@ impl Store {
                     stored();
                     port.tell(Command::Stored { shelf, item, ok: true });
                 }
-                Event::Wanted { ticket, item, offset, len, .. } => {
-                    let mut bytes = None;
-                    if let Some(place) = list.place(item) {
-                        bytes = self.read(&file, place.start + u64::from(offset), len.into()).await.ok();
-                    }
-                    port.tell(Command::Read { ticket, bytes: bytes.map(Bytes::from) });
-                }
                 Event::Now { state: State::Whole, .. } => {
                     self.run([open(&file)].into_iter().chain(finish(&file, list.size()))).await?;
                     return Ok(Some(list));
                 }
                 Event::Now { state: State::Failed(_), .. } => break,
-                Event::Now { .. } | Event::Refused { .. } => {}
+                Event::Now { .. } | Event::Refused { .. } | Event::Wanted { .. } => {}
             }
         }
         Ok(None)
+    }
+
+    /// The chunks that an earlier fetch has left at all their places in this file; they are durable then. `checked` is called for each that it reads.
+    async fn resume(&self, file: &str, list: &List, checked: impl Fn()) -> Result<Has, StateError> {
+        let (len, mut lacking) = (self.len(file).await?, BTreeSet::new());
+        for item in 1..=list.count() {
+            let Some(place) = list.place(item).filter(|place| place.end <= len) else {
+                lacking.insert(list.hash(item));
+                continue;
+            };
+            let data = self.read(file, place.start, place.end - place.start).await?;
+            let is_right = list.is(item, &data);
+            // After a sync that failed, chunks can be read, but no later one brings them to the disk.
+            if is_right || net_proto::planted!(StaleRewritten) {
+                let write = StoreOp::Write { file: file.into(), offset: place.start, data };
+                self.run([open(file), write, StoreOp::Sync { file: file.into() }]).await?;
+            }
+            if !is_right {
+                lacking.insert(list.hash(item));
+            } else if net_proto::planted!(OnePlaceCounts) {
+                lacking.remove(&list.hash(item));
+            }
+            checked();
+        }
+        Ok(Has::new(list.count(), |item| !lacking.contains(&list.hash(item))))
     }
 }
 

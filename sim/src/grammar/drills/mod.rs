@@ -385,6 +385,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a state is opened that has merged what it could not read", rivals::merged),
     ("records are trimmed while an update looks at them", rivals::trimmed_meanwhile),
     ("a record is lost behind the snapshot of an update", rivals::lost_meanwhile),
+    ("a fetch finds a part that is of no use, or nearly whole", stuck::resumed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -122,6 +122,37 @@ pub(super) fn slow(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
+/// A learner finds what is left of an earlier fetch: nothing of use, on a slow disk; or all but one of several equal chunks.
+pub(super) fn resumed(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    let due = outweighs(crew, 5)?;
+    crew.world.run_for(WATCH)?;
+    let file = crew.snapshots(1).pop().unwrap_or_default();
+    let whole = crew.folder(1, SNAPSHOTS).content(&file).unwrap_or_default();
+    crew.holds("error: the snapshot is large", whole.len() > 1 << 20)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.world.run_for(WATCH)?;
+    let (folder, own) = (crew.folder(SPARE, SNAPSHOTS), crew.snapshots(SPARE).pop().unwrap_or_default());
+    crew.closes(SPARE)?;
+    let mut part = whole.clone();
+    part[600_000] ^= 1;
+    if crew.case([true, false]) {
+        part.fill(0);
+        folder.worsen(0, &DiskFault::Slow(ms(1_000)));
+    }
+    crew.removes(SPARE, SNAPSHOTS, &own);
+    folder.put(&format!("{}.tally.part", own.split('.').next().unwrap_or_default()), &part);
+    let end = crew.world.now() + MINUTE;
+    let _opening = crew.begin_to_open(&[SPARE], &|log| log.learner())?;
+    while !has_snapshot(crew, SPARE, due) {
+        crew.holds("healed: a fetch goes on in what was left", crew.world.now() < end)?;
+        crew.world.run_for(ms(100))?;
+    }
+    crew.holds("same: a snapshot that is fetched is that of its source", folder.content(&own) == Some(whole))
+}
+
 /// The disk of a voter hangs, or it cannot read its snapshots at its start. The one that is to take its place has no room for the records behind the leader's snapshot.
 pub(super) fn replaced(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;

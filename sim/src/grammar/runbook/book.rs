@@ -130,6 +130,8 @@ pub(super) struct Machine {
     /// Only members are to have this right on the log here.
     pub guarded: Option<Right>,
     pub report: Report,
+    /// How often its program has started.
+    pub starts: u64,
     /// It leaves out the audits up to this one, so it does not read its copy when it starts.
     pub skips: u64,
     /// The last position that this copy has shown, and the events that it has called stored.

@@ -366,8 +366,17 @@ fn take_back(op: &mut Operator, node: u32) -> Outcome<bool> {
     install(op, node, version)?;
     // With their next snapshots the members ask. One that has not opened the state takes its time to answer.
     op.floods()?;
-    let is_slow = op.members.iter().map(|it| op.setup(*it)).any(|it| it.is_bare && it.keep.is_some());
-    op.world.run_for(ms(if is_slow { 80_000 } else { 6_000 })).map(|()| true)
+    let is_slow = |node: &u32| op.setup(*node).is_bare && op.setup(*node).keep.is_some();
+    let slow = Vec::from_iter(op.members.iter().copied().filter(is_slow));
+    let starts = |op: &Operator| -> u64 { slow.iter().map(|node| op.book.of(*node, |it| it.starts)).sum() };
+    // That time begins anew if it crashes.
+    loop {
+        let before = starts(op);
+        op.world.run_for(ms(if slow.is_empty() { 6_000 } else { 80_000 }))?;
+        if starts(op) == before {
+            return Ok(true);
+        }
+    }
 }
 
 // --- recoveries

@@ -41,7 +41,7 @@ pub(super) async fn run(book: Shared, seat: Seat) {
         let setup = book.of(node, |it| it.setup);
         let uses = book.open().uses;
         let program = Program { book: book.clone(), seat: seat.clone(), node, setup, uses };
-        program.reports(|it| it.is_running = true);
+        book.of(node, |it| (it.report.is_running, it.starts) = (true, it.starts + 1));
         program.ends(if node == DESK { program.desk().await } else { program.member().await });
         rt::sleep(LOOK).await;
     }
