@@ -30,8 +30,9 @@ const PASSED: usize = 64;
 const NOTED: usize = 1024;
 /// How long a publisher has to answer that is told of a job.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Between attempts.
+/// Between attempts. It doubles up to [`LONGEST_PAUSE`] while a publisher has the channel closed: each job of the worker asks for itself.
 const PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// The longest time that a job can be put off.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -347,7 +348,7 @@ impl Job {
         let mut since = inner.runtime.now() - CROSSED;
         // A member of a log forgets the jobs when another one takes over, though the log may have that this one is done, or put off.
         let may_be_noted = matches!(work, Work::Done | Work::Later(_)) && self.event.publisher != to;
-        let mut was_said = false;
+        let (mut was_said, mut pause) = (false, PAUSE);
         loop {
             let is_repeated = std::mem::replace(&mut was_said, true);
             match self.lease.line.ports.call(|call| self.took(call, work)).await {
@@ -356,7 +357,8 @@ impl Job {
                 Ok(Answer::Refused { why: Why::Down | Why::NotConnected, .. }) => {}
                 // It had the channel open. Perhaps it was started again, and opens it in a moment.
                 Ok(Answer::Refused { why: Why::NoTopic, .. }) if to != inner.entity => {
-                    rt::sleep_until(&*inner.runtime, inner.runtime.now() + PAUSE).await;
+                    rt::sleep_until(&*inner.runtime, inner.runtime.now() + pause).await;
+                    pause = LONGEST_PAUSE.min(pause * 2);
                     continue;
                 }
                 // After the connection broke it may have overtaken the grant by which this node reads.

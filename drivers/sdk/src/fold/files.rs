@@ -13,7 +13,7 @@ use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
 
 use super::restored::{self, Label};
-use super::{Fold, FoldError, Held, Old};
+use super::{Fold, FoldError, Held, Old, revive};
 use crate::log::{Log, LogError};
 use crate::rt;
 
@@ -239,11 +239,6 @@ fn newest<F: Fold>(found: [Option<Snapshot>; 2], log: u64, last: u64) -> Result<
         }
     }
     Ok((Slots::new(counts), newest))
-}
-
-pub(super) fn revive<F: Fold>(state: &[u8]) -> Option<F> {
-    let old = Old(state);
-    if old.version() == F::VERSION { old.read() } else { F::migrate(old) }
 }
 
 /// Makes a log in a new folder whose first record will be at `next`, with a snapshot of everything before that.

@@ -165,6 +165,12 @@ impl Old<'_> {
     }
 }
 
+/// The state in a snapshot of any version that this program reads.
+fn revive<F: Fold>(state: &[u8]) -> Option<F> {
+    let old = Old(state);
+    if old.version() == F::VERSION { old.read() } else { F::migrate(old) }
+}
+
 /// Why there is no such state.
 ///
 /// `Debug` gives the same text as `Display`: it is what a program prints whose `main` returns the error.

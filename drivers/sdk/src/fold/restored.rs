@@ -9,7 +9,7 @@ use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Answer, Lack, Progress, Skipped, Snapshot};
 
 use super::record::decode;
-use super::{Fold, Old};
+use super::{Fold, Old, revive};
 use crate::log::losses::Losses;
 use crate::log::shelf::Shelf;
 use crate::log::{Entry, Gone, Log, LogError, Start};
@@ -19,6 +19,8 @@ use crate::rt;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The same for a damaged record, if a state would stay without others for want of it: two members may let their turns pass.
 pub(super) const SEARCH: Duration = Duration::from_secs(12);
+/// Between two looks at a copy that catches up.
+const AGAIN: Duration = Duration::from_millis(500);
 /// So many ranges of unreadable records are tried again, each at the cost of a read. Those of a newer program are the newest.
 const RETRIED: usize = 16;
 /// So many records are tried of each. Those of another fold may be millions.
@@ -46,7 +48,7 @@ fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator
     progress.skipped().filter(|it| it.positions.start < positions.end && positions.start < it.positions.end)
 }
 
-/// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has this
+/// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has a later
 /// version, or if the older program has skipped records only behind it, which the log has kept for this one. No record is given up for that.
 pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
     // The other file may still be of the old version when the update is long over.
@@ -56,34 +58,25 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     let own =
         found.iter().flatten().filter(counts).max_by_key(|it| Label::of(it)).filter(|it| may_lack::<F>(it));
     let (Some(shelf), Some(own)) = (log.shelf(), own) else { return Ok(()) };
-    let Some(mut theirs) = shelf.load(F::NAME, None).await else { return Ok(()) };
-    let (version, next) = (Old(&theirs.state).version(), theirs.progress.next());
-    let is_earlier = version == Old(&own.state).version()
-        && own.progress.skipped().any(|skipped| skipped.positions.end > next);
-    if version != F::VERSION && !is_earlier || theirs.progress.through() > log.inner().reached() {
-        return Ok(());
+    // Others make no snapshot for it that lacks more than it says that it does.
+    if !net_proto::planted!(OldLossesUntold) {
+        shelf.set_losses(F::NAME, &own.progress);
     }
-    let mut cost = costs::<F>(log, &own.progress, &theirs.progress, SEARCH).await?;
-    // A state of this version may have what the log has lost since that snapshot.
-    let since = next..own.progress.next();
-    if cost == Answer::Yes && version == F::VERSION && !since.is_empty() && !net_proto::planted!(DoubtCosts) {
-        let further =
-            rt::timeout(SEARCH, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await.ok().flatten();
-        let fits = |it: &Snapshot| {
-            Label::of(it).version == version && it.progress.through() <= log.inner().reached()
-        };
-        if let Some(further) = further.filter(fits) {
-            cost = costs::<F>(log, &own.progress, &further.progress, SEARCH).await?;
-            theirs = further;
+    let theirs = loop {
+        let number = shelf.group.status().log;
+        let Some(held) = shelf.load(F::NAME, None).await else { return Ok(()) };
+        let through = held.progress.through();
+        match choose::<F>(log, shelf, own, held).await? {
+            Some(theirs) if theirs.progress.through() <= log.inner().reached() => break theirs,
+            Some(_) if net_proto::planted!(AheadPassedOver) => return Ok(()),
+            Some(theirs) if reach::<F>(log, shelf, number, &theirs.progress).await? => break theirs,
+            Some(_) => {}
+            // The copy may have trimmed behind another one meanwhile, and so have removed what this one was weighed by.
+            None if through < own.progress.through().min(shelf.covers(F::NAME))
+                && !net_proto::planted!(WeighedOnce) => {}
+            None => return Ok(()),
         }
-    }
-    match cost {
-        Answer::No => {}
-        // That state has seen the records of this version, and the own one may not have.
-        Answer::Perhaps if version == F::VERSION => {}
-        _ if version == F::VERSION && net_proto::planted!(UpdateTakesAny) => {}
-        _ => return Ok(()),
-    }
+    };
     let mut theirs = Some(Snapshot { log: log.inner().number(), ..theirs });
     for snapshot in found {
         if snapshot.as_ref().is_some_and(may_lack::<F>) {
@@ -93,7 +86,77 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     Ok(())
 }
 
-/// The same for snapshots of a state that has gone on without lost records: if the one that members pass on has some of those, and going on
+/// The snapshot that is to take the place of the `own` one: the one that is `held`, or one that goes further.
+async fn choose<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    own: &Snapshot,
+    held: Snapshot,
+) -> Result<Option<Snapshot>, LogError> {
+    let (old, version, next) = (Label::of(own).version, Label::of(&held).version, held.progress.next());
+    let is_earlier = version == old && own.progress.skipped().any(|skipped| skipped.positions.end > next);
+    let is_later = is_successor::<F>(&held, old).await;
+    if !is_later && !is_earlier {
+        return Ok(None);
+    }
+    let (mut cost, mut theirs) = (costs::<F>(log, &own.progress, &held.progress, SEARCH).await?, held);
+    // A later state may have what the log has lost since that snapshot.
+    let since = next..own.progress.next();
+    if cost == Answer::Yes && is_later && !since.is_empty() && !net_proto::planted!(DoubtCosts) {
+        let further = rt::timeout(SEARCH, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await;
+        if let Ok(Some(further)) = further
+            && is_successor::<F>(&further, old).await
+        {
+            (cost, theirs) = (costs::<F>(log, &own.progress, &further.progress, SEARCH).await?, further);
+        }
+    }
+    // That state has seen the records of this version, and the own one may not have.
+    let is_current = Label::of(&theirs).version == F::VERSION;
+    let is_taken = match cost {
+        Answer::No => true,
+        Answer::Perhaps => is_current,
+        Answer::Yes => is_current && net_proto::planted!(UpdateTakesAny),
+    };
+    Ok(is_taken.then_some(theirs))
+}
+
+/// Whether this is of a later version than the `old` one, and this program can go on from it: its member may have left that version out.
+async fn is_successor<F: Fold>(snapshot: &Snapshot, old: u8) -> bool {
+    let version = Label::of(snapshot).version;
+    if version <= old || version >= F::VERSION || net_proto::planted!(VersionLeftOut) {
+        return version == F::VERSION;
+    }
+    let state = snapshot.state.clone();
+    rt::blocking(move || revive::<F>(&state).is_some()).await.unwrap_or(false)
+}
+
+/// Waits until the log with this number has come as far as the state with this `progress`, which is that of a snapshot of its copy. No state
+/// is ahead of its log: after a crash its own snapshot would be taken for a sign of damage. False: it was recovered meanwhile, and may have
+/// given those positions to other records.
+pub(super) async fn reach<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    number: Option<u64>,
+    progress: &Progress,
+) -> Result<bool, LogError> {
+    // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
+    log.hold_for(F::NAME, Some(progress.next()));
+    let (position, is_same) = (progress.through(), || shelf.group.status().log == number);
+    let mut tail = log.tail(Start::At(position));
+    while log.inner().reached() < position && is_same() {
+        shelf.programs().set_short(F::NAME, true);
+        // No reader is shown that position if its record is the log's own.
+        match rt::timeout(AGAIN, tail.next()).await {
+            Ok(Ok(_)) | Err(_) => {}
+            Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
+            Ok(Err(why)) => return Err(why),
+        }
+    }
+    shelf.programs().set_short(F::NAME, false);
+    Ok(is_same())
+}
+
+/// As [`take_over`], for snapshots of a state that has gone on without lost records: if the one that members pass on has some of those, and going on
 /// from it costs no other.
 pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) {
     let own = found.iter().flatten().map(|it| &it.progress).max_by_key(|it| it.through());

@@ -214,8 +214,7 @@ pub(crate) struct InUse(Shelf, String, Receiver<()>);
 impl InUse {
     /// Says which lost records the state lacks now, so that it makes no snapshot for who asks for one of them.
     pub fn lacks(&self, progress: &Progress) {
-        let lost = Losses::of(progress);
-        self.0.lacks.lock().unwrap_or_else(PoisonError::into_inner).insert(self.1.clone(), lost);
+        self.0.set_losses(&self.1, progress);
     }
 
     /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, a member
@@ -296,6 +295,11 @@ impl Shelf {
         self.lacks.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned().unwrap_or_default()
     }
 
+    /// See [`InUse::lacks`].
+    pub fn set_losses(&self, name: &str, progress: &Progress) {
+        self.lacks.lock().unwrap_or_else(PoisonError::into_inner).insert(name.into(), Losses::of(progress));
+    }
+
     /// Whether another member waits for a snapshot of this fold.
     pub fn is_wished(&self, name: &str) -> bool {
         self.wishes().iter().any(|wish| wish.name == name)
@@ -314,7 +318,8 @@ impl Shelf {
         self.covers(name) > 0
     }
 
-    fn covers(&self, name: &str) -> u64 {
+    /// The last position in the snapshot that the copy holds of this fold; 0 without one.
+    pub fn covers(&self, name: &str) -> u64 {
         self.whole.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied().unwrap_or(0)
     }
 

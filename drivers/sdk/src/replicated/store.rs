@@ -264,7 +264,9 @@ impl Store {
                     let long = rt::now() + RESUMING;
                     let checked = || {
                         has_moved.store(true, Ordering::Relaxed);
-                        if !is_retry && long <= rt::now() || net_proto::planted!(RetryIsHeadway) {
+                        if !is_retry && long <= rt::now() && !net_proto::planted!(ResumingUntold)
+                            || net_proto::planted!(RetryIsHeadway)
+                        {
                             stored();
                         }
                     };

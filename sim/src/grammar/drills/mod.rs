@@ -14,6 +14,7 @@ mod deposed;
 mod edges;
 mod events;
 mod founding;
+mod gaps;
 mod latest;
 mod leaders;
 mod limits;
@@ -386,6 +387,11 @@ const ALL: &[(&str, Drill)] = &[
     ("records are trimmed while an update looks at them", rivals::trimmed_meanwhile),
     ("a record is lost behind the snapshot of an update", rivals::lost_meanwhile),
     ("a fetch finds a part that is of no use, or nearly whole", stuck::resumed),
+    ("a member leaves a version out", gaps::left_out),
+    ("the first snapshot of an update comes while the next member looks at its records", gaps::trimmed),
+    ("the snapshot of an update is ahead of the next member", gaps::lagging),
+    ("an update orders a snapshot of a state that lacks the same record", gaps::both_short),
+    ("a member is killed amid a long fetch", stuck::restarted),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -1,5 +1,6 @@
 //! A state is forgotten, and mostly opened again. The note of either comes late, or while something else is under way.
 
+use net_proto::replica::Saved;
 use net_sdk::fold::FoldError;
 use net_sdk::rt;
 
@@ -223,6 +224,10 @@ pub(super) fn missed(crew: &mut Crew) -> Outcome {
     crew.removes(1, STATE, "");
     crew.open(&VOTERS)?;
     notes(crew, 2, ".again")?;
+    // If it were closed sooner, `verify` would rightly miss that file.
+    let folder = crew.folder(3, SNAPSHOTS);
+    let has_noticed = |_: &_| folder.names().iter().any(|file| Saved::in_file(file).is_some());
+    crew.world.eventually(WATCH, "healed: a copy notes that its snapshot is gone", has_noticed)?;
     crew.install(&[3], OLD)?;
     crew.agree(&[3], &[])
 }

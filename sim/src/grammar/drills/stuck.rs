@@ -5,7 +5,7 @@ use net_sdk::log::WhenFull;
 use net_sdk::rt;
 
 use super::crew::{ALL, Crew, KEEP, LOG, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
-use super::tally::{self, APART, Kind, NEW, OLD};
+use super::tally::{self, APART, Kind, NEW, OLD, VARIED};
 use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -151,6 +151,44 @@ pub(super) fn resumed(crew: &mut Crew) -> Outcome {
         crew.world.run_for(ms(100))?;
     }
     crew.holds("same: a snapshot that is fetched is that of its source", folder.content(&own) == Some(whole))
+}
+
+/// A new member is killed late in its fetch, and takes over a minute to go through what it has. Its disk is twice as fast as the log.
+pub(super) fn restarted(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], VARIED)?;
+    (0..44).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    (0..10).try_for_each(|_| crew.appends(1, Kind::Plain, 1_000_000).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    crew.mesh(SPARE)?;
+    let folder = crew.folder(SPARE, SNAPSHOTS);
+    folder.worsen(0, &DiskFault::Slow(ms(1_200)));
+    let end = crew.world.now() + 4 * MINUTE;
+    let goes_on = |crew: &mut Crew| {
+        crew.holds("healed: a new member gets a snapshot", crew.world.now() < end)?;
+        crew.appends(1, Kind::Plain, 24 << 10)?;
+        crew.world.run_for(ms(700))
+    };
+    let has =
+        |file: &String| folder.content(file).filter(|_| file.ends_with(".part")).map_or(0, |it| it.len());
+    let (_first, late) =
+        (crew.begin_to_open(&[SPARE], &|log| log.learner())?, crew.case([3_600_000, 1_000_000]));
+    while folder.names().iter().all(|file| has(file) < late) {
+        goes_on(crew)?;
+    }
+    crew.kills(SPARE);
+    crew.mesh(SPARE)?;
+    let _second = crew.begin_to_open(&[SPARE], &|log| log.learner())?;
+    (0..20).try_for_each(|_| goes_on(crew))?;
+    let lent = crew.snapshots(1);
+    // Now the next one is due.
+    (0..6).try_for_each(|_| crew.appends(1, Kind::Plain, 1_000_000).map(drop))?;
+    while !has_snapshot(crew, SPARE, 1) {
+        crew.equal("lent: the leader stays with its snapshot", &crew.snapshots(1), &lent)?;
+        goes_on(crew)?;
+    }
+    Ok(())
 }
 
 /// The disk of a voter hangs, or it cannot read its snapshots at its start. The one that is to take its place has no room for the records behind the leader's snapshot.

@@ -23,8 +23,14 @@ pub(super) const LENIENT: u8 = 3;
 pub(super) const APART: u8 = 4;
 /// version 2 with a state that can miss records;
 pub(super) const NEW_LENIENT: u8 = 5;
-/// and the same without a `migrate`.
+/// the same without a `migrate`;
 pub(super) const ANEW: u8 = 6;
+/// version 3, which reads the snapshots of both earlier ones;
+pub(super) const THIRD: u8 = 7;
+/// the same, but only those of version 1;
+pub(super) const NARROW: u8 = 8;
+/// and version 1 with a state of heavy records only, in which no two chunks are alike.
+pub(super) const VARIED: u8 = 9;
 /// Bytes that a heavy record adds to a state.
 pub(super) const WEIGHT: u64 = 96 << 10;
 
@@ -71,14 +77,21 @@ impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
     type Record = Kind;
     const NAME: &'static str = if PROGRAM == APART { "apart" } else { "tally" };
     const FAMILY: &'static str = if PROGRAM == APART { "apart" } else { "" };
-    const VERSION: u8 = if matches!(PROGRAM, NEW | NEW_LENIENT | ANEW) { 2 } else { 1 };
+    const VERSION: u8 = match PROGRAM {
+        THIRD | NARROW => 3,
+        NEW | NEW_LENIENT | ANEW => 2,
+        _ => 1,
+    };
 
     fn apply(&mut self, position: u64, _: Duration, kind: Kind) -> Result<(), String> {
         if kind == Kind::Bold && Self::VERSION == 1 {
             return Err("it is too bold".into());
         }
-        self.applied.push(position);
+        self.applied.extend((PROGRAM != VARIED).then_some(position));
         match kind {
+            Kind::Heavy if PROGRAM == VARIED => {
+                self.ballast += &format!("{position:08}").repeat(WEIGHT as usize / 8)
+            }
             Kind::Heavy => self.ballast += &"x".repeat(WEIGHT as usize),
             // Past the hook, which would print it.
             Kind::Poison => resume_unwind(Box::new("poison")),
@@ -100,7 +113,7 @@ impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
     }
 
     fn migrate(old: Old<'_>) -> Option<Self> {
-        old.read().filter(|_| !matches!(PROGRAM, OLD | ANEW))
+        old.read().filter(|_| !matches!((PROGRAM, old.version()), (OLD | ANEW, _) | (NARROW, 2)))
     }
 }
 
@@ -142,6 +155,9 @@ pub(super) async fn open(log: ReplicatedLog, program: u8) -> Result<Box<dyn Stat
         NEW => Box::new(log.fold::<Tally<NEW>>().await?),
         LENIENT => Box::new(log.fold::<Tally<LENIENT>>().await?),
         NEW_LENIENT => Box::new(log.fold::<Tally<NEW_LENIENT>>().await?),
+        THIRD => Box::new(log.fold::<Tally<THIRD>>().await?),
+        NARROW => Box::new(log.fold::<Tally<NARROW>>().await?),
+        VARIED => Box::new(log.fold::<Tally<VARIED>>().await?),
         ANEW => Box::new(log.fold::<Tally<ANEW>>().await?),
         _ => Box::new(log.fold::<Tally<APART>>().await?),
     })

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use net_proto::fold::{Answer, Pace, Progress, Snapshot};
 
-use super::{AGAIN, Batch, Stop, Task, can_miss, state};
+use super::{Batch, Stop, Task, can_miss, state};
 use crate::fold::restored::Label;
-use crate::fold::{Fold, files, restored};
+use crate::fold::{Fold, restored, revive};
 use crate::log::shelf::{Ask, Shelf};
-use crate::log::{Entry, Gone, Log, LogError, Start};
+use crate::log::{Entry, Gone, Log};
 use crate::rt;
 
 /// Between two looks at a snapshot of a newer version, whose update may be taken back: at first, and at most.
@@ -66,9 +66,7 @@ impl<F: Fold> Task<F> {
                     // A log that has ended answers the same.
                     return shelf.group.until(|_| true).await.map(|_| None);
                 };
-                // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
-                log.hold_for(F::NAME, Some(progress.next()));
-                if reach::<F>(log, shelf, number, progress.through()).await? {
+                if restored::reach::<F>(log, shelf, number, &progress).await? {
                     return Ok(Some((value, progress, size)));
                 }
             }
@@ -95,29 +93,6 @@ impl<F: Fold> Task<F> {
     }
 }
 
-/// Waits until the log with this number has come so far. No state is ahead of its log: after a crash its own snapshot would be taken for a
-/// sign of damage. False: it was recovered meanwhile, and may have given those positions to other records.
-async fn reach<F: Fold>(
-    log: &Log,
-    shelf: &Shelf,
-    number: Option<u64>,
-    position: u64,
-) -> Result<bool, LogError> {
-    let is_same = || shelf.group.status().log == number;
-    let mut tail = log.tail(Start::At(position));
-    while log.inner().reached() < position && is_same() {
-        shelf.programs().set_short(F::NAME, true);
-        // No reader is shown that position if its record is the log's own.
-        match rt::timeout(AGAIN, tail.next()).await {
-            Ok(Ok(_)) | Err(_) => {}
-            Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
-            Ok(Err(why)) => return Err(why),
-        }
-    }
-    shelf.programs().set_short(F::NAME, false);
-    Ok(is_same())
-}
-
 /// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that
 /// [costs](restored::costs) a record to its `own` state, which could go on without these.
 async fn load<F: Fold>(
@@ -141,6 +116,6 @@ async fn load<F: Fold>(
     }
     let size = snapshot.size();
     let Snapshot { progress, state, .. } = snapshot;
-    let value = rt::blocking(move || files::revive::<F>(&state)).await.map_err(|_| None)?;
+    let value = rt::blocking(move || revive::<F>(&state)).await.map_err(|_| None)?;
     Ok((value.ok_or(label)?, progress, size))
 }

@@ -1,0 +1,145 @@
+//! Member 2 has skipped a record of member 1, which was updated before it. It makes up for that, though the log does not stand still meanwhile.
+
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::tally::{self, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, THIRD};
+use crate::grammar::work::ms;
+use crate::plan::DiskFault;
+
+fn megabytes(crew: &mut Crew, node: u32, count: u32) -> Outcome {
+    (0..count).try_for_each(|_| crew.appends(node, Kind::Plain, 1_000_000).map(drop))
+}
+
+/// These members trim behind a record that only the update reads.
+fn outdate(crew: &mut Crew, trimming: &[u32]) -> Outcome {
+    crew.compute(&[1, 2], OLD)?;
+    crew.trim(trimming)?;
+    crew.install(&[1], NEW)?;
+    crew.floods(1)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    (0..2).try_for_each(|_| crew.trim(trimming))
+}
+
+/// Each in a commit of its own, so that it can be lost alone.
+fn apart(crew: &mut Crew, kinds: &[Kind]) -> Outcome {
+    kinds.iter().try_for_each(|kind| crew.appends(1, *kind, 0).and_then(|_| crew.world.run_for(WATCH / 8)))
+}
+
+fn all_lose(crew: &mut Crew, kind: Kind) -> Outcome {
+    VOTERS.into_iter().try_for_each(|node| crew.damages(node, &kind.record(0)))
+}
+
+/// It goes from version 1 straight to 3. If that cannot read a state of version 2, it keeps its own.
+pub(super) fn left_out(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    outdate(crew, &VOTERS)?;
+    crew.agree(&[2], &[Kind::Novel])?;
+    crew.closes(2)?;
+    crew.open(&[2])?;
+    let (program, without) = crew.case([(THIRD, &[][..]), (NARROW, &[Kind::Novel])]);
+    crew.compute(&[2], program)?;
+    crew.agree(&[2], without)
+}
+
+/// It has heard of the update, and kept all records since its last whole snapshot. One of the update comes while it looks at those, or later.
+pub(super) fn trimmed(crew: &mut Crew) -> Outcome {
+    crew.found(24_000_000)?;
+    crew.elects(2)?;
+    crew.compute(&[2, 3], OLD)?;
+    crew.compute(&[1], NEW)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.agree(&[1], &[])?;
+    crew.cuts(1, true);
+    crew.rests(1)?;
+    megabytes(crew, 2, 8)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.cuts(1, false);
+    crew.latest(1)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.kills(1);
+    crew.appends(2, Kind::Novel, 0)?;
+    let meets = crew.case([true, false]);
+    megabytes(crew, 2, if meets { 48 } else { 1 })?;
+    crew.account(2)?;
+    crew.closes(2)?;
+    crew.open(&[1, 2])?;
+    crew.latest(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(40)));
+    let opening = meets.then(|| crew.has_begun(1, tally::open(crew.log(1), NEW))).transpose()?;
+    crew.compute(&[2], NEW)?;
+    if let Some(opening) = opening {
+        let state = crew.succeeds("state: it opens", &opening)?;
+        crew.states.insert(1, state);
+    }
+    crew.folder(2, RECORDS).mend(0);
+    crew.agree(&[2], &[])
+}
+
+/// It has much to catch up on, and the snapshot with that record is ahead of its copy.
+pub(super) fn lagging(crew: &mut Crew) -> Outcome {
+    crew.case([fetched_ahead as fn(&mut Crew) -> Outcome, ordered_ahead])(crew)?;
+    crew.compute(&[2], NEW)?;
+    crew.folder(2, RECORDS).mend(0);
+    crew.agree(&[2], &[])
+}
+
+/// It has fetched that to make room, as the leader keeps everything. Its log opens at an election amid what it lacks.
+fn fetched_ahead(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    crew.elects(3)?;
+    outdate(crew, &[1, 2])?;
+    crew.world.run_for(WATCH)?;
+    crew.kills(2);
+    megabytes(crew, 1, 30)?;
+    crew.elects(1)?;
+    crew.elects(3)?;
+    megabytes(crew, 1, 30)?;
+    crew.world.run_for(WATCH)?;
+    crew.mesh(2)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(30)));
+    crew.open(&[2])
+}
+
+/// It has to order that, as all voters have lost a record behind the one that it holds.
+fn ordered_ahead(crew: &mut Crew) -> Outcome {
+    crew.found(255 << 20)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.install(&[1], NEW)?;
+    crew.elects(3)?;
+    crew.world.run_for(WATCH)?;
+    apart(crew, &[Kind::Novel, Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain])?;
+    [1, 2].into_iter().try_for_each(|node| crew.account(node).map(drop))?;
+    crew.closes(2)?;
+    megabytes(crew, 1, 50)?;
+    crew.world.run_for(WATCH)?;
+    all_lose(crew, Kind::Marked)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(50)));
+    crew.open(&[2])
+}
+
+/// It has to order a snapshot, and both states have long done without a record.
+pub(super) fn both_short(crew: &mut Crew) -> Outcome {
+    crew.found(255 << 20)?;
+    apart(crew, &[Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain])?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    all_lose(crew, Kind::Marked)?;
+    crew.open(&VOTERS)?;
+    crew.compute(&[1, 2], LENIENT)?;
+    crew.agree(&[1, 2], &[Kind::Marked])?;
+    crew.install(&[1], NEW_LENIENT)?;
+    let leader = crew.case([1, 3]);
+    crew.elects(leader)?;
+    crew.world.run_for(WATCH)?;
+    apart(crew, &[Kind::Bold, Kind::Plain, Kind::Novel, Kind::Plain, Kind::Plain])?;
+    [1, 2].into_iter().try_for_each(|node| crew.account(node).map(drop))?;
+    crew.closes(2)?;
+    // No member has it in memory any more.
+    megabytes(crew, 1, 8)?;
+    all_lose(crew, Kind::Novel)?;
+    crew.open(&[2])?;
+    crew.compute(&[2], NEW_LENIENT)?;
+    crew.agree(&[1, 2], &[Kind::Marked])
+}
