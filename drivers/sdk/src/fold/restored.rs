@@ -19,8 +19,6 @@ use crate::rt;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The same for a damaged record, if a state would stay without others for want of it: two members may let their turns pass.
 pub(super) const SEARCH: Duration = Duration::from_secs(12);
-/// Between two looks at a copy that catches up.
-const AGAIN: Duration = Duration::from_millis(500);
 /// So many ranges of unreadable records are tried again, each at the cost of a read. Those of a newer program are the newest.
 const RETRIED: usize = 16;
 /// So many records are tried of each. Those of another fold may be millions.
@@ -67,10 +65,9 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         let Some(held) = shelf.load(F::NAME, None).await else { return Ok(()) };
         let through = held.progress.through();
         match choose::<F>(log, shelf, own, held).await? {
-            Some(theirs) if theirs.progress.through() <= log.inner().reached() => break theirs,
-            Some(_) if net_proto::planted!(AheadPassedOver) => return Ok(()),
-            Some(theirs) if reach::<F>(log, shelf, number, &theirs.progress).await? => break theirs,
-            Some(_) => {}
+            // A recovery may have given its positions to other records.
+            _ if shelf.group.status().log != number => {}
+            Some(theirs) => break theirs,
             // The copy may have trimmed behind another one meanwhile, and so have removed what this one was weighed by.
             None if through < own.progress.through().min(shelf.covers(F::NAME))
                 && !net_proto::planted!(WeighedOnce) => {}
@@ -96,7 +93,7 @@ async fn choose<F: Fold>(
     let (old, version, next) = (Label::of(own).version, Label::of(&held).version, held.progress.next());
     let is_earlier = version == old && own.progress.skipped().any(|skipped| skipped.positions.end > next);
     let is_later = is_successor::<F>(&held, old).await;
-    if !is_later && !is_earlier {
+    if !is_later && !is_earlier || !catches_up(log, shelf, &held).await? {
         return Ok(None);
     }
     let (mut cost, mut theirs) = (costs::<F>(log, &own.progress, &held.progress, SEARCH).await?, held);
@@ -106,6 +103,7 @@ async fn choose<F: Fold>(
         let further = rt::timeout(SEARCH, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await;
         if let Ok(Some(further)) = further
             && is_successor::<F>(&further, old).await
+            && catches_up(log, shelf, &further).await?
         {
             (cost, theirs) = (costs::<F>(log, &own.progress, &further.progress, SEARCH).await?, further);
         }
@@ -113,6 +111,10 @@ async fn choose<F: Fold>(
     // That state has seen the records of this version, and the own one may not have.
     let is_current = Label::of(&theirs).version == F::VERSION;
     let is_taken = match cost {
+        // The `apply` of a version in between may be what this one mends.
+        Answer::No if is_later && !is_current && !net_proto::planted!(RefusalsInherited) => {
+            !theirs.progress.lack_beside(&own.progress).has_refused
+        }
         Answer::No => true,
         Answer::Perhaps => is_current,
         Answer::Yes => is_current && net_proto::planted!(UpdateTakesAny),
@@ -130,30 +132,18 @@ async fn is_successor<F: Fold>(snapshot: &Snapshot, old: u8) -> bool {
     rt::blocking(move || revive::<F>(&state).is_some()).await.unwrap_or(false)
 }
 
-/// Waits until the log with this number has come as far as the state with this `progress`, which is that of a snapshot of its copy. No state
-/// is ahead of its log: after a crash its own snapshot would be taken for a sign of damage. False: it was recovered meanwhile, and may have
-/// given those positions to other records.
-pub(super) async fn reach<F: Fold>(
-    log: &Log,
-    shelf: &Shelf,
-    number: Option<u64>,
-    progress: &Progress,
-) -> Result<bool, LogError> {
-    // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
-    log.hold_for(F::NAME, Some(progress.next()));
-    let (position, is_same) = (progress.through(), || shelf.group.status().log == number);
-    let mut tail = log.tail(Start::At(position));
-    while log.inner().reached() < position && is_same() {
-        shelf.programs().set_short(F::NAME, true);
-        // No reader is shown that position if its record is the log's own.
-        match rt::timeout(AGAIN, tail.next()).await {
-            Ok(Ok(_)) | Err(_) => {}
-            Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
-            Ok(Err(why)) => return Err(why),
+/// Whether the copy comes as far as this snapshot: no state is ahead of its log, and what that snapshot has skipped may be among the records
+/// in between. It is waited for only while it gets on. It may need room, and for that a snapshot of a fold that is opened after this one.
+async fn catches_up(log: &Log, shelf: &Shelf, snapshot: &Snapshot) -> Result<bool, LogError> {
+    let (through, mut before) = (snapshot.progress.through(), None);
+    loop {
+        let reached = log.inner().reached();
+        let stands = before.replace(reached) == Some(reached) && !net_proto::planted!(FullCopyAwaited);
+        if through <= reached || stands || net_proto::planted!(AheadPassedOver) {
+            return Ok(through <= reached);
         }
+        rt::timeout(SEARCH, shelf.group.until_reached(through)).await.unwrap_or(Ok(()))?;
     }
-    shelf.programs().set_short(F::NAME, false);
-    Ok(is_same())
 }
 
 /// As [`take_over`], for snapshots of a state that has gone on without lost records: if the one that members pass on has some of those, and going on

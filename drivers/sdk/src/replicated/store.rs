@@ -301,7 +301,11 @@ impl Store {
                 lacking.insert(list.hash(item));
                 continue;
             };
-            let data = self.read(file, place.start, place.end - place.start).await?;
+            let data = match self.read(file, place.start, place.end - place.start).await {
+                Err(why) if net_proto::planted!(BadPartStops) => return Err(why),
+                // What cannot be read is written over.
+                read => read.unwrap_or_default(),
+            };
             let is_right = list.is(item, &data);
             // After a sync that failed, chunks can be read, but no later one brings them to the disk.
             if is_right || net_proto::planted!(StaleRewritten) {

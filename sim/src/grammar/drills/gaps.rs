@@ -1,7 +1,11 @@
-//! Member 2 has skipped a record of member 1, which was updated before it. It makes up for that, though the log does not stand still meanwhile.
+//! Member 2 has skipped a record of member 1, which was updated before it. It makes up for that, though the log does not stand still meanwhile;
+//! but neither at the cost of another record, nor so that the log has to wait.
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
-use super::tally::{self, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, THIRD};
+use net_sdk::log::WhenFull;
+
+use super::crew::{ALL, Crew, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::tally::{self, APART, BUGGY, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, THIRD};
+use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -22,6 +26,15 @@ fn outdate(crew: &mut Crew, trimming: &[u32]) -> Outcome {
 /// Each in a commit of its own, so that it can be lost alone.
 fn apart(crew: &mut Crew, kinds: &[Kind]) -> Outcome {
     kinds.iter().try_for_each(|kind| crew.appends(1, *kind, 0).and_then(|_| crew.world.run_for(WATCH / 8)))
+}
+
+/// Its log will open at the election amid what it lacks then.
+fn falls_behind(crew: &mut Crew) -> Outcome {
+    crew.kills(2);
+    megabytes(crew, 1, 30)?;
+    crew.elects(1)?;
+    crew.elects(3)?;
+    megabytes(crew, 1, 30)
 }
 
 fn all_lose(crew: &mut Crew, kind: Kind) -> Outcome {
@@ -83,7 +96,7 @@ pub(super) fn lagging(crew: &mut Crew) -> Outcome {
     crew.agree(&[2], &[])
 }
 
-/// It has fetched that to make room, as the leader keeps everything. Its log opens at an election amid what it lacks.
+/// It has fetched that to make room, as the leader keeps everything.
 fn fetched_ahead(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.closes(3)?;
@@ -91,11 +104,7 @@ fn fetched_ahead(crew: &mut Crew) -> Outcome {
     crew.elects(3)?;
     outdate(crew, &[1, 2])?;
     crew.world.run_for(WATCH)?;
-    crew.kills(2);
-    megabytes(crew, 1, 30)?;
-    crew.elects(1)?;
-    crew.elects(3)?;
-    megabytes(crew, 1, 30)?;
+    falls_behind(crew)?;
     crew.world.run_for(WATCH)?;
     crew.mesh(2)?;
     crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(30)));
@@ -142,4 +151,95 @@ pub(super) fn both_short(crew: &mut Crew) -> Outcome {
     crew.open(&[2])?;
     crew.compute(&[2], NEW_LENIENT)?;
     crew.agree(&[1, 2], &[Kind::Marked])
+}
+
+/// It alone computes a second fold, so the disks fill while it is away for its update. It opens its folds one after the other, or at once.
+pub(super) fn full(crew: &mut Crew) -> Outcome {
+    let open = |crew: &mut Crew, nodes: &[u32]| crew.open_as(nodes, &|log| log.when_full(WhenFull::Trim));
+    crew.keep = KEEP;
+    open(crew, &VOTERS)?;
+    crew.compute(&[1, 2], OLD)?;
+    let second = crew.does(2, "state: the second opens", tally::open(crew.log(2), APART))?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.floods(1)?;
+    crew.account(2)?;
+    crew.closes(1)?;
+    open(crew, &[1])?;
+    crew.compute(&[1], NEW)?;
+    crew.elects(3)?;
+    crew.on(2, "closed: a state is", second.end())?;
+    crew.closes(2)?;
+    for (node, size) in [(1, 5_000), (2, 3_500), (3, 12_000)] {
+        Disk::share(
+            &[RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(node, which)).each_ref(),
+            size << 10,
+        );
+    }
+    let waiting = loop {
+        let call = crew.begins_to_append(3, Kind::Plain.record(LARGE));
+        crew.world.run_for(ms(700))?;
+        let Ok(Ok(position)) = call.try_recv() else { break call };
+        crew.records.insert(position, Kind::Plain);
+        crew.holds("covered: nothing is trimmed without a snapshot", crew.records.len() < 2_000)?;
+    };
+    crew.world.run_for(3 * WATCH)?;
+    crew.patience = 3 * MINUTE;
+    open(crew, &[2])?;
+    // It fills up, and fetches a snapshot that is ahead of it.
+    crew.world.run_for(ms(20_000))?;
+    let early = crew.case([false, true]).then(|| crew.begins(2, tally::open(crew.log(2), APART)));
+    crew.compute(&[2], NEW)?;
+    let call = early.unwrap_or_else(|| crew.begins(2, tally::open(crew.log(2), APART)));
+    let second = crew.succeeds("state: the second opens", &call)?;
+    let position = crew.succeeds("full: the log goes on", &waiting)?;
+    crew.records.insert(position, Kind::Plain);
+    crew.on(2, "closed: a state is", second.end())
+}
+
+/// The snapshot of the update lacks a record that it has not come to yet, and its copy is slow to catch up.
+fn coming(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    crew.elects(3)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+    crew.world.run_for(WATCH)?;
+    falls_behind(crew)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&[1]))?;
+    crew.rests(1)?;
+    crew.compute(&[1], NEW)?;
+    crew.floods(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.mesh(2)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(200)));
+    crew.patience = 10 * MINUTE;
+    crew.open(&[2])?;
+    crew.compute(&[2], NEW)?;
+    crew.folder(2, RECORDS).mend(0);
+    crew.agree(&[2], &[Kind::Bold])
+}
+
+/// Version 2 runs on one member, and refuses a good record. The others go from 1 straight to 3, which mends that.
+fn refused(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&VOTERS))?;
+    crew.install(&[1], BUGGY)?;
+    crew.floods(1)?;
+    crew.appends(1, Kind::Marked, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&VOTERS))?;
+    crew.agree(&[2, 3], &[Kind::Bold])?;
+    [2, 3].into_iter().try_for_each(|node| crew.closes(node))?;
+    crew.open(&[2, 3])?;
+    crew.compute(&[2, 3], THIRD)?;
+    crew.agree(&[2, 3], &[Kind::Bold])
+}
+
+/// It keeps its own state, as the other one would cost it a record.
+pub(super) fn costly(crew: &mut Crew) -> Outcome {
+    crew.case([coming as fn(&mut Crew) -> Outcome, refused])(crew)
 }

@@ -392,6 +392,9 @@ const ALL: &[(&str, Drill)] = &[
     ("the snapshot of an update is ahead of the next member", gaps::lagging),
     ("an update orders a snapshot of a state that lacks the same record", gaps::both_short),
     ("a member is killed amid a long fetch", stuck::restarted),
+    ("an updated member with two states is full", gaps::full),
+    ("the state of an update would cost the next member a record", gaps::costly),
+    ("a fetch finds a part that cannot be read", stuck::unreadable_part),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

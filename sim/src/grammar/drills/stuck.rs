@@ -153,6 +153,25 @@ pub(super) fn resumed(crew: &mut Crew) -> Outcome {
     crew.holds("same: a snapshot that is fetched is that of its source", folder.content(&own) == Some(whole))
 }
 
+/// What an earlier fetch has left cannot be read, or is of no use. All else on that disk is well.
+pub(super) fn unreadable_part(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    outweighs(crew, 3)?;
+    crew.world.run_for(WATCH)?;
+    let (folder, own) = (crew.folder(SPARE, SNAPSHOTS), crew.snapshots(SPARE).pop().unwrap_or_default());
+    crew.closes(SPARE)?;
+    let part = format!("{}.tally.part", own.split('.').next().unwrap_or_default());
+    folder.put(&part, &vec![1; 300_000]);
+    folder.fail_reads(crew.case([true, false]).then_some(part).into_iter().collect());
+    outweighs(crew, 12)?;
+    crew.world.run_for(2 * MINUTE)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.latest(SPARE).map(drop)
+}
+
 /// A new member is killed late in its fetch, and takes over a minute to go through what it has. Its disk is twice as fast as the log.
 pub(super) fn restarted(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;

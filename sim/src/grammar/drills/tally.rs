@@ -29,8 +29,10 @@ pub(super) const ANEW: u8 = 6;
 pub(super) const THIRD: u8 = 7;
 /// the same, but only those of version 1;
 pub(super) const NARROW: u8 = 8;
-/// and version 1 with a state of heavy records only, in which no two chunks are alike.
+/// version 1 with a state of heavy records only, in which no two chunks are alike;
 pub(super) const VARIED: u8 = 9;
+/// and version 2 with a bug: its `apply` refuses marked records, which versions 1 and 3 take.
+pub(super) const BUGGY: u8 = 10;
 /// Bytes that a heavy record adds to a state.
 pub(super) const WEIGHT: u64 = 96 << 10;
 
@@ -79,13 +81,16 @@ impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
     const FAMILY: &'static str = if PROGRAM == APART { "apart" } else { "" };
     const VERSION: u8 = match PROGRAM {
         THIRD | NARROW => 3,
-        NEW | NEW_LENIENT | ANEW => 2,
+        NEW | NEW_LENIENT | ANEW | BUGGY => 2,
         _ => 1,
     };
 
     fn apply(&mut self, position: u64, _: Duration, kind: Kind) -> Result<(), String> {
         if kind == Kind::Bold && Self::VERSION == 1 {
             return Err("it is too bold".into());
+        }
+        if kind == Kind::Marked && PROGRAM == BUGGY {
+            return Err("a bug of version 2".into());
         }
         self.applied.extend((PROGRAM != VARIED).then_some(position));
         match kind {
@@ -158,6 +163,7 @@ pub(super) async fn open(log: ReplicatedLog, program: u8) -> Result<Box<dyn Stat
         THIRD => Box::new(log.fold::<Tally<THIRD>>().await?),
         NARROW => Box::new(log.fold::<Tally<NARROW>>().await?),
         VARIED => Box::new(log.fold::<Tally<VARIED>>().await?),
+        BUGGY => Box::new(log.fold::<Tally<BUGGY>>().await?),
         ANEW => Box::new(log.fold::<Tally<ANEW>>().await?),
         _ => Box::new(log.fold::<Tally<APART>>().await?),
     })

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use net_proto::fold::{Answer, Pace, Progress, Snapshot};
 
-use super::{Batch, Stop, Task, can_miss, state};
+use super::{AGAIN, Batch, Stop, Task, can_miss, state};
 use crate::fold::restored::Label;
 use crate::fold::{Fold, restored, revive};
 use crate::log::shelf::{Ask, Shelf};
-use crate::log::{Entry, Gone, Log};
+use crate::log::{Entry, Gone, Log, LogError, Start};
 use crate::rt;
 
 /// Between two looks at a snapshot of a newer version, whose update may be taken back: at first, and at most.
@@ -66,7 +66,9 @@ impl<F: Fold> Task<F> {
                     // A log that has ended answers the same.
                     return shelf.group.until(|_| true).await.map(|_| None);
                 };
-                if restored::reach::<F>(log, shelf, number, &progress).await? {
+                // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
+                log.hold_for(F::NAME, Some(progress.next()));
+                if reach::<F>(log, shelf, number, progress.through()).await? {
                     return Ok(Some((value, progress, size)));
                 }
             }
@@ -91,6 +93,29 @@ impl<F: Fold> Task<F> {
         });
         Ok(Some(through))
     }
+}
+
+/// Waits until the log with this number has come so far. No state is ahead of its log: after a crash its own snapshot would be taken for a
+/// sign of damage. False: it was recovered meanwhile, and may have given those positions to other records.
+async fn reach<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    number: Option<u64>,
+    position: u64,
+) -> Result<bool, LogError> {
+    let is_same = || shelf.group.status().log == number;
+    let mut tail = log.tail(Start::At(position));
+    while log.inner().reached() < position && is_same() {
+        shelf.programs().set_short(F::NAME, true);
+        // No reader is shown that position if its record is the log's own.
+        match rt::timeout(AGAIN, tail.next()).await {
+            Ok(Ok(_)) | Err(_) => {}
+            Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
+            Ok(Err(why)) => return Err(why),
+        }
+    }
+    shelf.programs().set_short(F::NAME, false);
+    Ok(is_same())
 }
 
 /// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that
