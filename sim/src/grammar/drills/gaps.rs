@@ -24,7 +24,7 @@ fn outdate(crew: &mut Crew, trimming: &[u32]) -> Outcome {
 }
 
 /// Each in a commit of its own, so that it can be lost alone.
-fn apart(crew: &mut Crew, kinds: &[Kind]) -> Outcome {
+pub(super) fn apart(crew: &mut Crew, kinds: &[Kind]) -> Outcome {
     kinds.iter().try_for_each(|kind| crew.appends(1, *kind, 0).and_then(|_| crew.world.run_for(WATCH / 8)))
 }
 
@@ -37,7 +37,7 @@ fn falls_behind(crew: &mut Crew) -> Outcome {
     megabytes(crew, 1, 30)
 }
 
-fn all_lose(crew: &mut Crew, kind: Kind) -> Outcome {
+pub(super) fn all_lose(crew: &mut Crew, kind: Kind) -> Outcome {
     VOTERS.into_iter().try_for_each(|node| crew.damages(node, &kind.record(0)))
 }
 
@@ -112,7 +112,7 @@ fn fetched_ahead(crew: &mut Crew) -> Outcome {
 }
 
 /// It has to order that, as all voters have lost a record behind the one that it holds.
-fn ordered_ahead(crew: &mut Crew) -> Outcome {
+pub(super) fn ordered_ahead(crew: &mut Crew) -> Outcome {
     crew.found(255 << 20)?;
     crew.compute(&[1, 2], OLD)?;
     crew.appends(1, Kind::Plain, 0)?;

@@ -37,6 +37,7 @@ mod sweeps;
 mod takeovers;
 mod tally;
 mod trimmed;
+mod twice;
 mod unaware;
 mod updates;
 mod verify;
@@ -395,6 +396,11 @@ const ALL: &[(&str, Drill)] = &[
     ("an updated member with two states is full", gaps::full),
     ("the state of an update would cost the next member a record", gaps::costly),
     ("a fetch finds a part that cannot be read", stuck::unreadable_part),
+    ("a copy is recovered while its state waits for it", twice::recovered),
+    ("the sync of a fetched chunk fails", twice::unsynced),
+    ("an update gets a further snapshot that is short", twice::further),
+    ("a name is repeated behind a thousand others", twice::many_names),
+    ("a name is repeated at a member that misses its record", twice::missed_name),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

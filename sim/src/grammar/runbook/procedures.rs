@@ -348,6 +348,8 @@ fn install(op: &mut Operator, node: u32, version: u8) -> Outcome {
 /// One after the other. Then all append a kind of record that the old program could not read.
 fn update(op: &mut Operator, _: u32) -> Outcome<bool> {
     let version = op.book.open().kind + 1;
+    // In odd seeds they leave a version out.
+    let version = if version < NEWEST && op.world.seed() % 2 == 1 { NEWEST } else { version };
     if !op.uses.has_state || version > NEWEST {
         return Ok(false);
     }
