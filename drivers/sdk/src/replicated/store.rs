@@ -264,9 +264,8 @@ impl Store {
                     let long = rt::now() + RESUMING;
                     let checked = || {
                         has_moved.store(true, Ordering::Relaxed);
-                        if !is_retry && long <= rt::now() && !net_proto::planted!(ResumingUntold)
-                            || net_proto::planted!(RetryIsHeadway)
-                        {
+                        let counts = !is_retry && long <= rt::now() && !net_proto::planted!(ResumingUntold);
+                        if counts || net_proto::planted!(RetryIsHeadway) {
                             stored();
                         }
                     };
