@@ -293,7 +293,7 @@ bugs! {
     StaleRewritten: "a fetch begins by writing again all that is left of another snapshot",
     OnePlaceCounts: "a fetch leaves out a chunk that an earlier one has left at only some of its places",
     VersionLeftOut: "a member that leaves a version out keeps its gaps beside a whole snapshot of that version",
-    WeighedOnce: "an updated state keeps its gaps if the first snapshot of its version comes while it looks at the records",
+    WeighedUnheld: "a copy trims the records of an updated state while that chooses between two snapshots",
     AheadPassedOver: "an updated state keeps its gaps if its copy has not caught up with the snapshot that has those records",
     OldLossesUntold: "an updated state gets no snapshot from a member that lacks a record which it lacks itself",
     ResumingUntold: "a member is not waited for while it goes through what an earlier fetch has left",

@@ -60,20 +60,21 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     if !net_proto::planted!(OldLossesUntold) {
         shelf.set_losses(F::NAME, &own.progress);
     }
-    let theirs = loop {
+    // Else the copy trims meanwhile what the two are weighed by, and what the own one needs if it stays.
+    let oldest = shelf.group.gone() + 1;
+    if oldest <= own.progress.next() && !net_proto::planted!(WeighedUnheld) {
+        log.hold_for(F::NAME, Some(oldest));
+    }
+    let chosen = loop {
         let number = shelf.group.status().log;
         let Some(held) = shelf.load(F::NAME, None).await else { return Ok(()) };
-        let through = held.progress.through();
-        match choose::<F>(log, shelf, own, held).await? {
-            // A recovery may have given its positions to other records.
-            _ if shelf.group.status().log != number => {}
-            Some(theirs) => break theirs,
-            // The copy may have trimmed behind another one meanwhile, and so have removed what this one was weighed by.
-            None if through < own.progress.through().min(shelf.covers(F::NAME))
-                && !net_proto::planted!(WeighedOnce) => {}
-            None => return Ok(()),
+        let chosen = choose::<F>(log, shelf, own, held).await?;
+        // A recovery may have given its positions to other records.
+        if shelf.group.status().log == number {
+            break chosen;
         }
     };
+    let Some(theirs) = chosen else { return Ok(()) };
     let mut theirs = Some(Snapshot { log: log.inner().number(), ..theirs });
     for snapshot in found {
         if snapshot.as_ref().is_some_and(may_lack::<F>) {

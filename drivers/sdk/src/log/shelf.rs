@@ -318,8 +318,7 @@ impl Shelf {
         self.covers(name) > 0
     }
 
-    /// The last position in the snapshot that the copy holds of this fold; 0 without one.
-    pub fn covers(&self, name: &str) -> u64 {
+    fn covers(&self, name: &str) -> u64 {
         self.whole.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied().unwrap_or(0)
     }
 

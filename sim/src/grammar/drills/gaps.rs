@@ -243,3 +243,71 @@ fn refused(crew: &mut Crew) -> Outcome {
 pub(super) fn costly(crew: &mut Crew) -> Outcome {
     crew.case([coming as fn(&mut Crew) -> Outcome, refused])(crew)
 }
+
+/// The same when it has closed the log for its update, and has more to catch up on than it keeps: its own state needs those records.
+pub(super) fn outrun(crew: &mut Crew) -> Outcome {
+    let program = crew.case([last_to_have as fn(&mut Crew) -> Outcome<u8>, refused_ahead])(crew)?;
+    crew.patience = 10 * MINUTE;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(50)));
+    crew.open(&[2])?;
+    crew.compute(&[2], program)?;
+    crew.folder(2, RECORDS).mend(0);
+    crew.agree(&[2], &[Kind::Bold])
+}
+
+/// All voters lose a record, and the update goes on without it. The answer is the next program of member 2.
+fn last_to_have(crew: &mut Crew) -> Outcome<u8> {
+    crew.found(8_000_000)?;
+    crew.closes(3)?;
+    crew.open_as(&[3], &|log| log.keep(ALL))?;
+    crew.compute(&[1, 2], LENIENT)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    for _ in 0..2 {
+        crew.compute(&[1], NEW_LENIENT)?;
+        crew.elects(3)?;
+        crew.world.run_for(WATCH)?;
+        apart(crew, &[Kind::Plain])?;
+        crew.rests(1)?;
+    }
+    crew.world.run_for(WATCH / 2)?;
+    apart(crew, &[Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain])?;
+    crew.account(2)?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    all_lose(crew, Kind::Marked)?;
+    crew.open_as(&VOTERS, &|log| log.keep(ALL))?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.elects(3)?;
+    crew.world.run_for(WATCH)?;
+    crew.compute(&[1], NEW_LENIENT)?;
+    crew.account(1)?;
+    crew.closes(2)?;
+    megabytes(crew, 1, 50)?;
+    crew.world.run_for(WATCH).map(|()| NEW_LENIENT)
+}
+
+/// It orders a snapshot of version 2, which has refused a good record by then.
+fn refused_ahead(crew: &mut Crew) -> Outcome<u8> {
+    let keeps_much = |crew: &mut Crew, node: u32| {
+        crew.closes(node)?;
+        crew.open_as(&[node], &|log| log.keep(255 << 20))
+    };
+    crew.found(16_000_000)?;
+    [1, 3].into_iter().try_for_each(|node| keeps_much(crew, node))?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    keeps_much(crew, 1)?;
+    crew.compute(&[1], BUGGY)?;
+    crew.elects(3)?;
+    crew.world.run_for(WATCH)?;
+    apart(crew, &[Kind::Plain, Kind::Heavy, Kind::Plain, Kind::Plain])?;
+    crew.account(2)?;
+    crew.closes(2)?;
+    crew.appends(1, Kind::Marked, 0)?;
+    megabytes(crew, 1, 50)?;
+    crew.world.run_for(WATCH)?;
+    all_lose(crew, Kind::Heavy)?;
+    crew.mesh(2).map(|_| THIRD)
+}

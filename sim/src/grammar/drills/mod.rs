@@ -401,6 +401,7 @@ const ALL: &[(&str, Drill)] = &[
     ("an update gets a further snapshot that is short", twice::further),
     ("a name is repeated behind a thousand others", twice::many_names),
     ("a name is repeated at a member that misses its record", twice::missed_name),
+    ("an updated member that keeps its own state has much to catch up on", gaps::outrun),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
