@@ -661,11 +661,13 @@ impl Keeper {
         }
         // Who takes an update back wants the refusals of the older `apply`.
         if new.lacks(Some(held)).is_unread() {
-            tracing::warn!(
-                fold = %name, version = new.version, held = held.version,
-                "this program skips records, so the log is trimmed only behind snapshots of a newer version: update it, or raise its fold's `VERSION` above that"
-            );
-            self.shelf.programs().set_short(name, true);
+            let held = held.version;
+            if self.shelf.programs().has_skipped(rt::now(), name) {
+                tracing::warn!(
+                    fold = %name, version = new.version, held,
+                    "this program skips records, so the log is trimmed only behind snapshots of a newer version: update it, or raise its fold's `VERSION` above that"
+                );
+            }
             return None;
         }
         if !is_taken_back {
@@ -696,22 +698,24 @@ impl Keeper {
         };
         let lack = new.lacks(self.origins.get(name));
         if lack.is_unread() {
-            tracing::warn!(
-                fold = %name, version = new.version, newer = newer.rank(),
-                "this program skips records, so the log keeps them for a member with a newer version: update it, or raise its fold's `VERSION` above that"
-            );
-            self.shelf.programs().set_short(name, true);
+            if self.shelf.programs().has_skipped(rt::now(), name) {
+                tracing::warn!(
+                    fold = %name, version = new.version, newer = newer.rank(),
+                    "this program skips records, so the log keeps them for a member with a newer version: update it, or raise its fold's `VERSION` above that"
+                );
+            }
             return None;
         }
         // The newer program may not refuse the same records.
         let meanwhile = (!lack.has_refused).then_some(rank);
         // That snapshot may be all that is left of those records.
         if new.lacks(None).is_unread() {
-            tracing::warn!(
-                fold = %name, version = new.version, newer = newer.rank(),
-                "this program has skipped records, so a member with the snapshot of a newer version trims nothing: open the fold there, or raise its `VERSION` above that"
-            );
-            self.shelf.programs().set_short(name, true);
+            if self.shelf.programs().has_skipped(rt::now(), name) {
+                tracing::warn!(
+                    fold = %name, version = new.version, newer = newer.rank(),
+                    "this program has skipped records, so a member with the snapshot of a newer version trims nothing: open the fold there, or raise its `VERSION` above that"
+                );
+            }
             return meanwhile;
         }
         if !is_taken_back {

@@ -26,6 +26,7 @@ mod remains;
 mod reopened;
 mod returns;
 mod rivals;
+mod rollout;
 mod room;
 mod shift;
 mod spoiled;
@@ -402,6 +403,7 @@ const ALL: &[(&str, Drill)] = &[
     ("a name is repeated behind a thousand others", twice::many_names),
     ("a name is repeated at a member that misses its record", twice::missed_name),
     ("an updated member that keeps its own state has much to catch up on", gaps::outrun),
+    ("a walk through an update", rollout::walk),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -34,7 +34,10 @@ pub(in crate::grammar) fn watch(world: &mut World) {
 pub(in crate::grammar) fn audit(world: &World, ended: Result<(), Failure>) -> Result<(), Failure> {
     for node in 0..world.len() as u32 {
         let sound = world.disks().of(node, is_copy).into_iter().filter(|it| !it.is_altered());
-        if let Some(what) = sound.map(|disk| remembers(&files(&disk), true)).find_map(Result::err) {
+        let forgotten = sound.map(|disk| remembers(&files(&disk), true)).find_map(Result::err);
+        // A sync that has failed shows only in the bytes, which take too long to compare at each look.
+        let folders = world.disks().of(node, has_snapshots).into_iter().filter(|it| !it.is_altered());
+        if let Some(what) = forgotten.or_else(|| are_synced(folders.flat_map(|it| it.unsynced())).err()) {
             let later = ended.err().map_or_else(String::new, |it| format!("; and then {}", it.what));
             return Err(Failure { at: world.now(), node: Some(node), what: what + &later });
         }
@@ -63,6 +66,16 @@ struct Promises {
 
 pub(super) fn is_copy(folder: &Path) -> bool {
     folder.parent().is_some_and(|it| it.ends_with("net-logs"))
+}
+
+fn has_snapshots(folder: &Path) -> bool {
+    folder.ends_with("snapshots") && folder.parent().is_some_and(is_copy)
+}
+
+/// Only a snapshot without its name may be among these files, which differ from what a loss of power would leave.
+fn are_synced(mut unsynced: impl Iterator<Item = String>) -> Verdict {
+    let file = unsynced.find(|name| is_named(name));
+    file.map_or(Ok(()), |name| Err(format!("durable: the snapshot {name} has its name, and is not synced")))
 }
 
 impl Promises {
@@ -149,11 +162,7 @@ impl Promises {
             return Ok(());
         }
         *due = now + LOOK;
-        let folders = self.disks.of(node, |it| it.ends_with("snapshots") && it.parent().is_some_and(is_copy));
-        let file = folders.iter().flat_map(Disk::changed).find(|name| is_named(name));
-        file.map_or(Ok(()), |name| {
-            Err(format!("durable: the snapshot {name} has its name, and is not synced"))
-        })
+        are_synced(self.disks.of(node, has_snapshots).iter().flat_map(Disk::changed))
     }
 
     fn sent(&mut self, now: Duration, node: u32, to: Option<u32>, data: &[u8]) -> Verdict {
