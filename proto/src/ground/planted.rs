@@ -293,6 +293,8 @@ bugs! {
     StaleRewritten: "a fetch begins by writing again all that is left of another snapshot",
     OnePlaceCounts: "a fetch leaves out a chunk that an earlier one has left at only some of its places",
     VersionLeftOut: "a member that leaves a version out keeps its gaps beside a whole snapshot of that version",
+    StaleWeighed: "an updated member goes by the old snapshot on its own disk, while the others hold that of the update",
+    StaleFinal: "a state does without trimmed records as the snapshot on its disk is of a program long gone",
     WeighedUnheld: "a copy trims the records of an updated state while that chooses between two snapshots",
     AheadPassedOver: "an updated state keeps its gaps if its copy has not caught up with the snapshot that has those records",
     OldLossesUntold: "an updated state gets no snapshot from a member that lacks a record which it lacks itself",

@@ -68,7 +68,7 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     let chosen = loop {
         let number = shelf.group.status().log;
         let Some(held) = shelf.load(F::NAME, None).await else { return Ok(()) };
-        let chosen = choose::<F>(log, shelf, own, held).await?;
+        let chosen = choose::<F>(log, shelf, own, renewed::<F>(log, shelf, held).await?).await?;
         // A recovery may have given its positions to other records.
         if shelf.group.status().log == number {
             break chosen;
@@ -84,6 +84,25 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     Ok(())
 }
 
+/// The snapshot of a later program that other members hold in the place of this one, or else this one: its copy may have been away since
+/// before their update.
+pub(super) async fn renewed<F: Fold>(log: &Log, shelf: &Shelf, held: Snapshot) -> Result<Snapshot, LogError> {
+    let Label { through, version } = Label::of(&held);
+    if version >= F::VERSION || net_proto::planted!(StaleWeighed) {
+        return Ok(held);
+    }
+    rt::timeout(PATIENCE, shelf.group.call_roll()).await.unwrap_or(Ok(()))?;
+    // None is fetched that is ahead of the copy. It may also have come just now.
+    let ahead = shelf.group.newer_elsewhere(F::NAME).map_or(0, |newer| newer.through);
+    if catches_up(log, shelf, ahead).await?
+        && let Ok(Some(newer)) = rt::timeout(SEARCH, shelf.load_newer(F::NAME, through)).await
+        && is_successor::<F>(&newer, version).await
+    {
+        return Ok(newer);
+    }
+    Ok(held)
+}
+
 /// The snapshot that is to take the place of the `own` one: the one that is `held`, or one that goes further.
 async fn choose<F: Fold>(
     log: &Log,
@@ -94,7 +113,7 @@ async fn choose<F: Fold>(
     let (old, version, next) = (Label::of(own).version, Label::of(&held).version, held.progress.next());
     let is_earlier = version == old && own.progress.skipped().any(|skipped| skipped.positions.end > next);
     let is_later = is_successor::<F>(&held, old).await;
-    if !is_later && !is_earlier || !catches_up(log, shelf, &held).await? {
+    if !is_later && !is_earlier || !catches_up(log, shelf, next - 1).await? {
         return Ok(None);
     }
     let (mut cost, mut theirs) = (costs::<F>(log, &own.progress, &held.progress, SEARCH).await?, held);
@@ -104,7 +123,7 @@ async fn choose<F: Fold>(
         let further = rt::timeout(SEARCH, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await;
         if let Ok(Some(further)) = further
             && is_successor::<F>(&further, old).await
-            && catches_up(log, shelf, &further).await?
+            && catches_up(log, shelf, further.progress.through()).await?
         {
             (cost, theirs) = (costs::<F>(log, &own.progress, &further.progress, SEARCH).await?, further);
         }
@@ -133,10 +152,10 @@ async fn is_successor<F: Fold>(snapshot: &Snapshot, old: u8) -> bool {
     rt::blocking(move || revive::<F>(&state).is_some()).await.unwrap_or(false)
 }
 
-/// Whether the copy comes as far as this snapshot: no state is ahead of its log, and what that snapshot has skipped may be among the records
+/// Whether the copy comes as far as a snapshot `through` this position: no state is ahead of its log, and what that snapshot has skipped may be among the records
 /// in between. It is waited for only while it gets on. It may need room, and for that a snapshot of a fold that is opened after this one.
-async fn catches_up(log: &Log, shelf: &Shelf, snapshot: &Snapshot) -> Result<bool, LogError> {
-    let (through, mut before) = (snapshot.progress.through(), None);
+async fn catches_up(log: &Log, shelf: &Shelf, through: u64) -> Result<bool, LogError> {
+    let mut before = None;
     loop {
         let reached = log.inner().reached();
         let stands = before.replace(reached) == Some(reached) && !net_proto::planted!(FullCopyAwaited);

@@ -46,6 +46,8 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
+    /// The same through this position, but not the one that is held while another member has one of a greater rank.
+    Newer(String, u64, Sender<Snapshot>),
     /// It has this version, and cannot read the snapshot of a greater one. The channel gets something if another member says yes to
     /// [`Ask::Gives`]; else it is closed.
     Older(String, u8, Sender<()>),
@@ -571,6 +573,13 @@ impl Shelf {
     pub async fn load(&self, name: &str, lacks: Option<(Range<u64>, Gone)>) -> Option<Snapshot> {
         let (answer, answered) = async_channel::bounded(1);
         self.ask(Ask::Load(name.into(), lacks, answer));
+        answered.recv().await.ok()
+    }
+
+    /// See [`Ask::Newer`]. It waits in the same way.
+    pub async fn load_newer(&self, name: &str, through: u64) -> Option<Snapshot> {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::Newer(name.into(), through, answer));
         answered.recv().await.ok()
     }
 }

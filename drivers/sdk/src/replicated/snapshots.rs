@@ -498,6 +498,7 @@ impl Keeper {
             Ask::Align(end) => Box::pin(self.align(end)).await,
             Ask::Flush(done) => drop(done),
             Ask::Load(name, lacks, answer) => self.loads.push(Load::new(name, lacks, answer)),
+            Ask::Newer(name, through, answer) => self.loads.push(Load::newer(name, through, answer)),
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
                 self.yield_to(&wish);
                 let name = wish.name.clone();

@@ -9,7 +9,7 @@ use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
-fn megabytes(crew: &mut Crew, node: u32, count: u32) -> Outcome {
+pub(super) fn megabytes(crew: &mut Crew, node: u32, count: u32) -> Outcome {
     (0..count).try_for_each(|_| crew.appends(node, Kind::Plain, 1_000_000).map(drop))
 }
 

@@ -30,6 +30,7 @@ mod rollout;
 mod room;
 mod shift;
 mod spoiled;
+mod stale;
 mod stalls;
 mod standby;
 mod states;
@@ -404,6 +405,10 @@ const ALL: &[(&str, Drill)] = &[
     ("a name is repeated at a member that misses its record", twice::missed_name),
     ("an updated member that keeps its own state has much to catch up on", gaps::outrun),
     ("a walk through an update", rollout::walk),
+    ("the snapshot that members pass on is of a program long gone", stale::unrenewed),
+    ("a member is back with a snapshot that its program cannot read", stale::unreadable),
+    ("an updated member chooses before it has the snapshot of the update", stale::early_choice),
+    ("a new state finds a short snapshot from before the update", stale::short),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

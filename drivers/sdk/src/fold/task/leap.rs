@@ -38,7 +38,10 @@ impl<F: Fold> Task<F> {
                 let number = shelf.group.status().log;
                 let mut found = load::<F>(log, shelf, (positions.clone(), why), own).await;
                 // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
-                if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
+                // Or this copy has not yet fetched the one of the update.
+                if let Err(Some(Label { through, version })) = found
+                    && (why == Gone::Damaged || version < F::VERSION && !net_proto::planted!(StaleFinal))
+                {
                     found = load(log, shelf, (through + 1..through + 2, why), own).await;
                 }
                 let (mut in_vain, mut pause) = (0, PAUSES.0);
@@ -126,7 +129,12 @@ async fn load<F: Fold>(
     lacks: (Range<u64>, Gone),
     own: Option<&Progress>,
 ) -> Result<(F, Progress, u64), Option<Label>> {
-    let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
+    let are_trimmed = lacks.1 == Gone::Expired;
+    let mut snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
+    // A later one may lack a damaged record.
+    if are_trimmed && restored::may_lack::<F>(&snapshot) {
+        snapshot = restored::renewed::<F>(log, shelf, snapshot).await.map_err(|_| None)?;
+    }
     let label = Some(Label::of(&snapshot));
     if let Some(own) = own
         && restored::costs::<F>(log, own, &snapshot.progress, restored::SEARCH).await == Ok(Answer::Yes)

@@ -23,11 +23,18 @@ pub(super) struct Load {
     lacks: Option<(Range<u64>, Gone)>,
     answer: Sender<Snapshot>,
     rescue: Option<Rescue>,
+    /// See [`Ask::Newer`](super::Ask::Newer).
+    is_for_newer: bool,
 }
 
 impl Load {
     pub const fn new(name: String, lacks: Option<(Range<u64>, Gone)>, answer: Sender<Snapshot>) -> Self {
-        Self { name, lacks, answer, rescue: None }
+        Self { name, lacks, answer, rescue: None, is_for_newer: false }
+    }
+
+    /// If the newer one does not go so far, it replaces none here: then one is ordered, as for a damaged record.
+    pub fn newer(name: String, through: u64, answer: Sender<Snapshot>) -> Self {
+        Self { is_for_newer: true, ..Self::new(name, Some((through..through + 1, Gone::Damaged)), answer) }
     }
 
     /// How far behind the fold is, if it has come after its copy has trimmed: as it is new, or was forgotten meanwhile.
@@ -80,7 +87,8 @@ impl Keeper {
             let (name, lacks) =
                 (load.name.clone(), load.lacks.as_ref().map(|(positions, _)| positions.end - 1));
             let (had, mut waits) = (self.held(&name).cloned(), false);
-            if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1)) {
+            let is_stale = load.is_for_newer && self.group.newer_elsewhere(&name).is_some();
+            if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1) && !is_stale) {
                 match self.store.load(&saved).await {
                     Ok(Some((snapshot, _))) => {
                         _ = load.answer.try_send(snapshot);
