@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use net_sdk::log::{LogError, Stall};
 use net_sdk::rt;
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
 use crate::grammar::replicas::chatter::CALLS;
@@ -182,6 +182,36 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
     sometimes!(OLD_ECHO, is_waiting && early.try_recv().is_ok());
     [2, 3].into_iter().for_each(|node| crew.world.link(node, 1).config.delay = ms(5));
     crew.world.partition(&[1, SPARE], &[0, 2, 3], false);
+    let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
+    crew.equal("linearizable: the latest is what was confirmed before", latest, last)
+}
+
+/// A leader has written the list in which it has no vote, and hears no more of those that have committed it. With itself it would have a
+/// majority of that list, and so have they without it.
+pub(super) fn leaving(crew: &mut Crew) -> Outcome {
+    let (with, others): (&[u32], &[u32]) = crew.case([(&[1][..], &[2][..]), (&[1, 2], &[3, SPARE])]);
+    let all = [with, others].concat();
+    crew.does_without_relays()?;
+    let count = all.len();
+    let patient = crew.begin_to_open(with, &|log| log.replicas(count).silence(5 * WATCH))?;
+    let openings = [patient, crew.begin_to_open(others, &|log| log.replicas(count))?];
+    crew.have_opened(&all, &Vec::from_iter(openings.into_iter().flatten()))?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let (asker, log) = (crew.log(others[0]), crew.log(1));
+    let ids = Vec::from_iter(all[1..].iter().map(|node| crew.id(*node)));
+    let _change = crew.begins(others[0], async move { asker.members(ids).await });
+    let has_list = |_: &_| log.status().voters().count() < count;
+    crew.world.eventually(PATIENCE, "asked: that the voters change", has_list)?;
+    others.iter().for_each(|node| crew.world.link(*node, 1).config.cut = true);
+    crew.world.run_for(WATCH / 16)?;
+    crew.world.partition(with, others, true);
+    let last = crew.appends(others[0], Kind::Plain, 0)?;
+    let leader = crew.status(1)?.leader;
+    crew.equal("busy: nothing changes within the `silence`", leader, Some(crew.id(1)))?;
+    let calls = [crew.begins(1, async move { log.latest().await })];
+    crew.wait("linearizable: a leader without a vote makes no majority for the latest", WATCH, &calls)?;
+    crew.world.partition(with, others, false);
     let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
     crew.equal("linearizable: the latest is what was confirmed before", latest, last)
 }

@@ -409,6 +409,11 @@ const ALL: &[(&str, Drill)] = &[
     ("a member is back with a snapshot that its program cannot read", stale::unreadable),
     ("an updated member chooses before it has the snapshot of the update", stale::early_choice),
     ("a new state finds a short snapshot from before the update", stale::short),
+    ("a leader that has given up its vote is asked for the latest", latest::leaving),
+    ("records wait in a lane while the lead moves and returns", walks::stragglers),
+    ("the power fails at each step of a recovery", sweeps::recovery),
+    ("each voter in its turn has lost its records when a log is to be founded", sweeps::lost_founder),
+    ("a state could go on from a snapshot before its copy has come so far", returns::abreast),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::channel;
 
+use net_sdk::fold::FoldError;
 use net_sdk::rt;
 
 use super::LEAPT;
@@ -285,4 +286,33 @@ pub(super) fn much_aside(crew: &mut Crew) -> Outcome {
     let aside = Vec::from_iter(crew.log(1).aside().iter().map(|it| place(&it.value)));
     let newest = records.len() - (4 << 20) / size..records.len();
     crew.equal("aside: the newest 4 MiB are kept", aside, newest.map(Some).collect())
+}
+
+/// A member has missed records, and its disk is slow to take those between the base and the snapshot. A reader of its state looks all the
+/// time, and never sees a record that its copy does not have yet.
+pub(super) fn abreast(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    let (log, slow) = (crew.log(3), crew.case([50, 150]));
+    let fold = crew.does(3, "state: it opens", async move { log.fold::<Tally<OLD>>().await })?;
+    for _ in 0..3 {
+        crew.cuts(3, true);
+        (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+        let (fold, last) = (fold.clone(), crew.appends(1, Kind::Plain, 0)?);
+        crew.folder(3, RECORDS).worsen(0, &DiskFault::Slow(ms(slow)));
+        crew.cuts(3, false);
+        let ahead = crew.does(3, "state: it goes on", async move {
+            loop {
+                let (applied, has) = (fold.read().await?.applied.last().copied(), fold.log().last());
+                if applied > Some(has) || applied == Some(last) {
+                    return Ok::<_, FoldError>(applied.filter(|it| *it > has).zip(Some(has)));
+                }
+                rt::sleep(ms(10)).await;
+            }
+        })?;
+        crew.equal("state: none has a record behind the last one of its copy", ahead, None)?;
+        crew.folder(3, RECORDS).mend(0);
+    }
+    Ok(())
 }

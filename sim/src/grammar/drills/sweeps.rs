@@ -2,12 +2,12 @@
 
 use std::pin::Pin;
 
-use net_proto::replica::Note;
+use net_proto::replica::{Note, Saved};
 use net_sdk::fold::FoldError;
 use net_sdk::log::{LogError, ReplicaFailure};
-use net_sdk::{EntityId, RemoteLog, ReplicatedLog, rt};
+use net_sdk::{EntityId, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
 
-use super::crew::{ALL, Crew, DESK, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::tally::{self, Kind, OLD};
 use crate::grammar::work::ms;
 
@@ -193,6 +193,76 @@ pub(super) fn restarts(crew: &mut Crew) -> Outcome {
         crew.equal("marks: a note outlasts a start", noted(crew), before)?;
         crew.cuts(node, false);
         crew.have_opened(&[node], &calls)?;
+    }
+    Ok(())
+}
+
+/// The power fails after each operation of a disk in the recovery of a copy whose snapshot is ahead of its records. Then it is opened as any
+/// other, and recovered again only if that comes to nothing. No position that is in the snapshot gets another record.
+pub(super) fn recovery(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.floods(1)?;
+    crew.copies(RECORDS, 1, DESK);
+    crew.trim(&VOTERS)?;
+    crew.closes(1)?;
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.copies(SNAPSHOTS, 1, DESK);
+    let ahead = crew.snapshots(1).iter().filter_map(|it| Saved::in_file(it)).map(|it| it.1.covers()).max();
+    for count in (crew.case([1, 2])..).step_by(2) {
+        crew.kills(1);
+        crew.wipes(1);
+        [RECORDS, SNAPSHOTS].into_iter().for_each(|which| crew.copies(which, DESK, 1));
+        let (call, last) = (crew.builder(1)?.recover(), crew.world.disk_operations(1) + count);
+        let (call, mut is_over) = (crew.begins(1, call), false);
+        crew.world.eventually(PATIENCE, "recovered: a copy is", |world| {
+            is_over = call.try_recv().is_ok();
+            is_over || world.disk_operations(1) >= last
+        })?;
+        crew.notes(format!("the recovery has had {count} operations"));
+        crew.kills(1);
+        let call = crew.builder(1)?.open();
+        if let Ok(Ok(log)) = crew.on(1, "error: a machine runs", rt::timeout(WATCH / 4, call))? {
+            crew.has(1, log);
+        } else {
+            crew.holds("recovered: a copy stays so once the call has ended", !is_over)?;
+            crew.kills(1);
+            crew.recovers(1)?;
+        }
+        let receipt = crew.begins_to_append(1, Kind::Plain.record(0));
+        let position = crew.succeeds("available: a record is confirmed", &receipt)?;
+        let rule = format!("recovered: record {position} is behind the snapshot through {ahead:?}");
+        crew.holds(&rule, Some(position) > ahead)?;
+        if is_over {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Each voter in its turn has lost its records, and the others all their files. Whichever of them would found the log, it helps nobody to.
+pub(super) fn lost_founder(crew: &mut Crew) -> Outcome {
+    let (is_named, ids) = (crew.case([false, true]), VOTERS.map(|node| crew.id(node)));
+    let how = |log: ReplicatedLogBuilder| if is_named { log.voters(ids) } else { log };
+    for lost in VOTERS {
+        crew.records.clear();
+        crew.open_as(&VOTERS, &how)?;
+        crew.appends(lost, Kind::Plain, 0)?;
+        VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+        let others = Vec::from_iter(VOTERS.into_iter().filter(|node| *node != lost));
+        crew.notes(format!("{lost} loses its records, and the others all their files"));
+        crew.removes(lost, RECORDS, "0");
+        others.iter().for_each(|node| crew.wipes(*node));
+        let _openings = crew.begin_to_open(&others, &how)?;
+        crew.world.run_for(WATCH)?;
+        let call = how(crew.builder(lost)?).open();
+        crew.fails(lost, "one: no empty log takes the place of lost records", call, |it| {
+            matches!(it, LogError::Replica { why: ReplicaFailure::Lost, .. })
+        })?;
+        for node in VOTERS {
+            crew.kills(node);
+            crew.wipes(node);
+        }
     }
     Ok(())
 }

@@ -259,3 +259,34 @@ pub(super) fn changes(crew: &mut Crew) -> Outcome {
     }
     all.into_iter().try_for_each(|node| crew.latest(node).and_then(|_| crew.has_all(node)))
 }
+
+/// Only the link between a writer and its leader is cut, so a record waits in their lane while the writer gives it to the next leader. It
+/// arrives after any number of terms, whoever leads by then. Each record is in the log once.
+pub(super) fn stragglers(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    let is_learner = crew.case([false, true]);
+    for _ in 0..STEPS / 4 {
+        let [leader, next, third] = shuffled(crew);
+        let writer = if is_learner { SPARE } else { third };
+        crew.elects(leader)?;
+        crew.appends(writer, Kind::Plain, 0)?;
+        crew.notes(format!("{writer} appends into a cut between it and {leader}"));
+        crew.world.partition(&[writer], &[leader], true);
+        let (log, record) = (crew.log(writer), crew.record(Kind::Plain, 0));
+        let bytes = record.clone();
+        let call = crew.has_begun(writer, async move { log.append(bytes)?.await })?;
+        crew.elects(next)?;
+        let position = crew.succeeds("available: a record is confirmed", &call)?;
+        crew.confirms(Kind::Plain, record, position)?;
+        if crew.rng.chance(750_000) {
+            crew.elects(leader)?;
+        }
+        crew.world.partition(&[writer], &[leader], false);
+        crew.world.run_for(WATCH)?;
+        let latest = crew.latest(next)?;
+        crew.equal("once: nothing follows the last record that was appended", latest, position)?;
+    }
+    crew.has_all(1)
+}

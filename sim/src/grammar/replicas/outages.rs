@@ -14,11 +14,11 @@ use crate::grammar::work::{Verdict, ms};
 use crate::sometimes;
 use crate::world::World;
 
-/// The term of a copy with these files, and the last position that it knows to be committed.
+/// The term of a copy with these files, the last position that it knows to be committed, and the last one that it has.
 fn open<'a>(
     me: EntityId,
     files: impl Iterator<Item = (&'a String, &'a Vec<u8>)>,
-) -> Result<(u64, u64), String> {
+) -> Result<(u64, u64, u64), String> {
     let disk = Disk::new(0, 0);
     files.for_each(|(name, bytes)| disk.put(name, bytes));
     let (mut copy, mut holder) =
@@ -29,15 +29,22 @@ fn open<'a>(
         copy.handle_stored(Instant::ZERO, ticket, holder.run(op));
     }
     let status = copy.status();
-    copy.failure().map_or(Ok((status.term, status.committed)), |why| Err(why.to_string()))
+    copy.failure().map_or(Ok((status.term, status.committed, copy.end())), |why| Err(why.to_string()))
 }
 
-/// Whether a copy knows as much with a new file of records, which is still empty, as it did without.
+/// Whether a copy knows as much with a new file of records, which is still empty, as it did without. And whether the records that this replaces
+/// are given up already: else they would come back if it were lost.
 fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
-    let Some(Ok((term, committed))) = new.starts_with('0').then(|| open(me, files.iter())) else {
+    let Some(Ok((term, committed, end))) = new.starts_with('0').then(|| open(me, files.iter())) else {
         return Ok(());
     };
     sometimes!(IMAGINED, term > 0);
+    let first = new.split('-').nth(1).and_then(|it| u64::from_str_radix(it, 16).ok());
+    if let Some(first) = first.filter(|first| *first <= end) {
+        return Err(format!(
+            "outage: {new} replaces the records from {first} on; if it is lost, they are back up to {end}"
+        ));
+    }
     let then = match open(me, files.iter().chain([(new, &Vec::new())])) {
         Ok(now) if now.0 >= term && now.1 >= committed => return Ok(()),
         Ok(now) => format!("has term {} and {} committed", now.0, now.1),

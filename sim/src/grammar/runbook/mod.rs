@@ -21,7 +21,7 @@ use net_proto::time::Duration;
 
 use crate::LinkConfig;
 use crate::check::Sim;
-use crate::grammar::replicas::{chatter, complaints, promises};
+use crate::grammar::replicas::{chatter, complaints, outages, promises};
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
 use crate::plan::{Kind, Plan, Swarm};
@@ -102,6 +102,7 @@ fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome)
     promises::watch(fleet.world());
     chatter::watch(fleet.world());
     complaints::watch(fleet.world());
+    outages::guard(fleet.world(), |_, disk| disk.injured() == 0 && !disk.is_altered());
     fleet.world().make_disks_spiteful();
     let theirs = book.clone();
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
