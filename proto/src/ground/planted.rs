@@ -295,6 +295,8 @@ bugs! {
     VersionLeftOut: "a member that leaves a version out keeps its gaps beside a whole snapshot of that version",
     StaleWeighed: "an updated member goes by the old snapshot on its own disk, while the others hold that of the update",
     StaleFinal: "a state does without trimmed records as the snapshot on its disk is of a program long gone",
+    AheadIsNone: "a state hears that there is no snapshot, as its copy has not caught up with that",
+    UpdateOvertaken: "an update passes on no snapshot, if the last one of an old program has overtaken its first",
     WeighedUnheld: "a copy trims the records of an updated state while that chooses between two snapshots",
     AheadPassedOver: "an updated state keeps its gaps if its copy has not caught up with the snapshot that has those records",
     OldLossesUntold: "an updated state gets no snapshot from a member that lacks a record which it lacks itself",

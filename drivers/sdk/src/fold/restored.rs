@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::time::Duration;
 
 use net_proto::bus::mesh::Entry as Events;
@@ -92,15 +93,30 @@ pub(super) async fn renewed<F: Fold>(log: &Log, shelf: &Shelf, held: Snapshot) -
         return Ok(held);
     }
     rt::timeout(PATIENCE, shelf.group.call_roll()).await.unwrap_or(Ok(()))?;
-    // None is fetched that is ahead of the copy. It may also have come just now.
-    let ahead = shelf.group.newer_elsewhere(F::NAME).map_or(0, |newer| newer.through);
-    if catches_up(log, shelf, ahead).await?
-        && let Ok(Some(newer)) = rt::timeout(SEARCH, shelf.load_newer(F::NAME, through)).await
+    if let Some(newer) = in_time::<F>(log, shelf, shelf.load_newer(F::NAME, through, Gone::Damaged)).await
         && is_successor::<F>(&newer, version).await
     {
         return Ok(newer);
     }
     Ok(held)
+}
+
+/// The snapshot, unless it takes too long. No time counts in which the copy gets on towards one that is ahead of it.
+async fn in_time<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    load: impl Future<Output = Option<Snapshot>>,
+) -> Option<Snapshot> {
+    let mut load = pin!(load);
+    loop {
+        let before = log.inner().reached();
+        let is_over = || before >= log.inner().reached().min(shelf.group.furthest_elsewhere(F::NAME));
+        match rt::timeout(SEARCH, &mut load).await {
+            Ok(found) => return found,
+            Err(_) if is_over() || net_proto::planted!(AheadIsNone) => return None,
+            Err(_) => {}
+        }
+    }
 }
 
 /// The snapshot that is to take the place of the `own` one: the one that is `held`, or one that goes further.
@@ -120,8 +136,8 @@ async fn choose<F: Fold>(
     // A later state may have what the log has lost since that snapshot.
     let since = next..own.progress.next();
     if cost == Answer::Yes && is_later && !since.is_empty() && !net_proto::planted!(DoubtCosts) {
-        let further = rt::timeout(SEARCH, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await;
-        if let Ok(Some(further)) = further
+        let further = in_time::<F>(log, shelf, shelf.load(F::NAME, Some((since, Gone::Damaged)))).await;
+        if let Some(further) = further
             && is_successor::<F>(&further, old).await
             && catches_up(log, shelf, further.progress.through()).await?
         {

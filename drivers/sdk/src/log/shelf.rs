@@ -46,8 +46,9 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
-    /// The same through this position, but not the one that is held while another member has one of a greater rank.
-    Newer(String, u64, Sender<Snapshot>),
+    /// The same for a fold that has got one of an older program: not the one that is held while another member has a greater rank. It waits for
+    /// a majority of the voters, not for all.
+    Newer(String, (Range<u64>, Gone), Sender<Snapshot>),
     /// It has this version, and cannot read the snapshot of a greater one. The channel gets something if another member says yes to
     /// [`Ask::Gives`]; else it is closed.
     Older(String, u8, Sender<()>),
@@ -576,10 +577,10 @@ impl Shelf {
         answered.recv().await.ok()
     }
 
-    /// See [`Ask::Newer`]. It waits in the same way.
-    pub async fn load_newer(&self, name: &str, through: u64) -> Option<Snapshot> {
+    /// See [`Ask::Newer`]. If none goes `through` this position, one is ordered as for a record that is gone for this reason.
+    pub async fn load_newer(&self, name: &str, through: u64, why: Gone) -> Option<Snapshot> {
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Newer(name.into(), through, answer));
+        self.ask(Ask::Newer(name.into(), (through..through + 1, why), answer));
         answered.recv().await.ok()
     }
 }

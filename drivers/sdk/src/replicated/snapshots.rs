@@ -367,7 +367,11 @@ impl Keeper {
         self.remaking.remove(&saved.name);
         let is_left = |wish: &Wish| wish.name == saved.name && wish.through() > saved.covers();
         let is_wished = self.shelf.wishes().iter().any(is_left);
-        self.shelf.call_for(&saved.name, is_wished);
+        // The first snapshot of an update may be on its way, and end before this one: then it replaces nothing.
+        let is_outdated = saved.covers() > 0
+            && self.shelf.makes(&saved.name)
+            && self.shelf.programs().version(&saved.name) > Some(saved.rank());
+        self.shelf.call_for(&saved.name, is_wished || is_outdated && !net_proto::planted!(UpdateOvertaken));
         let list = list.map(Arc::new);
         self.lists.insert(saved.name.clone(), list.clone().unwrap_or_default());
         let giving = list.map(|list| {
@@ -498,7 +502,7 @@ impl Keeper {
             Ask::Align(end) => Box::pin(self.align(end)).await,
             Ask::Flush(done) => drop(done),
             Ask::Load(name, lacks, answer) => self.loads.push(Load::new(name, lacks, answer)),
-            Ask::Newer(name, through, answer) => self.loads.push(Load::newer(name, through, answer)),
+            Ask::Newer(name, lacks, answer) => self.loads.push(Load::newer(name, lacks, answer)),
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
                 self.yield_to(&wish);
                 let name = wish.name.clone();

@@ -109,6 +109,8 @@ pub(super) struct Desk {
     open_elsewhere: Vec<String>,
     /// Snapshots of other members that have a greater rank than this copy's.
     newer: Vec<Saved>,
+    /// Those that would replace it.
+    better: Vec<Saved>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// Position of the last record in the files, committed or not.
@@ -457,6 +459,13 @@ impl Group {
         newer.max_by_key(|saved| (saved.rank(), saved.through)).cloned()
     }
 
+    /// How far the furthest snapshot of this fold goes that a connected member holds, and that would replace this copy's; 0 without one.
+    pub fn furthest_elsewhere(&self, fold: &str) -> u64 {
+        let state = lock(&self.0.state);
+        let better = state.desk.iter().flat_map(|desk| &desk.better).filter(|saved| saved.name == fold);
+        better.map(Saved::covers).max().unwrap_or(0)
+    }
+
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
     pub fn lends(&self) -> bool {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
@@ -606,6 +615,7 @@ impl Log {
             open: None,
             open_elsewhere: Vec::new(),
             newer: Vec::new(),
+            better: Vec::new(),
             voters_heard: (0, 0),
             end: copy.end(),
             promised: copy.promised(),

@@ -428,7 +428,7 @@ impl Snapshots {
     }
 
     /// What others hold that replaces what this copy does.
-    fn better(&self) -> impl Iterator<Item = (EntityId, &Saved)> {
+    pub fn better(&self) -> impl Iterator<Item = (EntityId, &Saved)> {
         self.compared.better.iter().map(|(node, saved)| (*node, saved))
     }
 

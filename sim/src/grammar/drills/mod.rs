@@ -414,6 +414,10 @@ const ALL: &[(&str, Drill)] = &[
     ("the power fails at each step of a recovery", sweeps::recovery),
     ("each voter in its turn has lost its records when a log is to be founded", sweeps::lost_founder),
     ("a state could go on from a snapshot before its copy has come so far", returns::abreast),
+    ("a member is far behind the snapshot that its program can read", stale::far_behind),
+    ("the snapshot of an update is renewed while a member catches up", stale::moving),
+    ("an update has no `migrate`, and nobody gives it a state", stale::unmigrated),
+    ("the first snapshot of an update is overtaken", stale::overtaken),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

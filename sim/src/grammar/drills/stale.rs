@@ -1,8 +1,10 @@
 //! A member opens its state at once behind its log. The snapshot that it holds is from before an update, and others have a better state.
 
-use super::crew::{ALL, Crew, KEEP, Outcome, SPARE, STATE, VOTERS, WATCH};
+use net_sdk::fold::FoldError;
+
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, STATE, VOTERS, WATCH};
 use super::gaps::megabytes;
-use super::tally::{ANEW, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, THIRD};
+use super::tally::{self, ANEW, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, THIRD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -97,4 +99,115 @@ pub(super) fn short(crew: &mut Crew) -> Outcome {
     crew.open(&[3])?;
     crew.compute(&[3], NEW)?;
     crew.agree(&[3], &[])
+}
+
+/// As [`unreadable`], and its copy takes more than 30 s to catch up with the snapshot of its version.
+pub(super) fn far_behind(crew: &mut Crew) -> Outcome {
+    let programs = crew.case(ROWS);
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, programs[0])?;
+    crew.trim(&VOTERS)?;
+    crew.closes(3)?;
+    crew.keep = 60_000_000;
+    for program in &programs[1..] {
+        update(crew, &[1, 2], *program)?;
+        crew.floods(1)?;
+    }
+    megabytes(crew, 1, 50)?;
+    crew.world.run_for(WATCH)?;
+    crew.patience *= 5;
+    crew.folder(3, RECORDS).worsen(0, &DiskFault::Slow(ms(700)));
+    crew.open(&[3])?;
+    crew.compute(&[3], programs[2])?;
+    crew.folder(3, RECORDS).mend(0);
+    crew.agree(&[3], &[])
+}
+
+/// As [`early_choice`], with much to catch up on. Meanwhile the log is in use, at a fifth of the pace of that copy, and its snapshot is renewed.
+pub(super) fn moving(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.keep = 60_000_000;
+    crew.closes(3)?;
+    crew.open(&[3])?;
+    update(crew, &[2], OLD)?;
+    crew.elects(3)?;
+    crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(300)));
+    update(crew, &[1], NEW)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.account(2)?;
+    crew.closes(2)?;
+    crew.folder(1, STATE).mend(0);
+    megabytes(crew, 1, 43)?;
+    crew.world.run_for(WATCH)?;
+    crew.patience *= 5;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(700)));
+    crew.open(&[2])?;
+    let call = crew.begins(2, tally::open(crew.log(2), NEW));
+    for _ in 0..4 {
+        crew.world.run_for(ms(10_000))?;
+        megabytes(crew, 1, 1)?;
+    }
+    let state = crew.succeeds("state: it opens", &call)?;
+    crew.states.insert(2, state);
+    crew.folder(2, RECORDS).mend(0);
+    if crew.case([false, true]) {
+        // Its short snapshot is the one that is passed on.
+        crew.rests(1)?;
+        megabytes(crew, 1, 16)?;
+        crew.world.run_for(WATCH)?;
+        crew.compute(&[3], NEW)?;
+        return crew.agree(&[3], &[]);
+    }
+    crew.agree(&[2], &[])
+}
+
+/// An update without a `migrate` hears at once what it lacks: while a voter is gone, or nobody has the state open.
+pub(super) fn unmigrated(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, NEW)?;
+    crew.trim(&VOTERS)?;
+    if crew.case([true, false]) {
+        crew.kills(3);
+        crew.closes(1)?;
+        crew.open(&[1])?;
+        let call = tally::open(crew.log(1), NARROW);
+        return crew
+            .fails(1, "state: it names the version", call, |why| matches!(why, FoldError::Version { .. }));
+    }
+    VOTERS.into_iter().try_for_each(|node| crew.rests(node))?;
+    crew.open(&[SPARE])?;
+    let call = tally::open(crew.log(SPARE), NARROW);
+    crew.fails(SPARE, "state: it names the version", call, |why| matches!(why, FoldError::Version { .. }))
+}
+
+/// As [`early_choice`] with a small state: member 1 has fetched the last snapshot of the old program before its own first one is written.
+pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
+    crew.found(8_000_000)?;
+    crew.elects(3)?;
+    crew.compute(&[1, 2], OLD)?;
+    megabytes(crew, 1, 14)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.latest(1)?;
+    crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(100)));
+    crew.compute(&[1], NEW)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.account(2)?;
+    crew.rests(2)?;
+    crew.world.run_for(ms(100))?;
+    crew.closes(2)?;
+    crew.world.run_for(5 * WATCH)?;
+    crew.folder(1, STATE).mend(0);
+    crew.open(&[2])?;
+    crew.compute(&[2], NEW)?;
+    if crew.case([false, true]) {
+        crew.world.run_for(WATCH)?;
+        crew.compute(&[3], NEW)?;
+        return crew.agree(&[3], &[]);
+    }
+    crew.agree(&[2], &[])
 }

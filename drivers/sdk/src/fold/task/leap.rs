@@ -37,12 +37,8 @@ impl<F: Fold> Task<F> {
             loop {
                 let number = shelf.group.status().log;
                 let mut found = load::<F>(log, shelf, (positions.clone(), why), own).await;
-                // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
-                // Or this copy has not yet fetched the one of the update.
-                if let Err(Some(Label { through, version })) = found
-                    && (why == Gone::Damaged || version < F::VERSION && !net_proto::planted!(StaleFinal))
-                {
-                    found = load(log, shelf, (through + 1..through + 2, why), own).await;
+                if let Err(Some(label)) = found {
+                    found = further(log, shelf, label, why, own).await;
                 }
                 let (mut in_vain, mut pause) = (0, PAUSES.0);
                 while in_vain < IN_VAIN
@@ -121,20 +117,45 @@ async fn reach<F: Fold>(
     Ok(is_same())
 }
 
-/// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that
-/// [costs](restored::costs) a record to its `own` state, which could go on without these.
+/// The state of a snapshot, how far it goes, and its bytes. `Err`: the one that was found, if any. This program cannot read that; or it
+/// [costs](restored::costs) a record to its `own` state, which could go on by itself.
+type Found<F> = Result<(F, Progress, u64), Option<Label>>;
+
+/// One with these records.
 async fn load<F: Fold>(
     log: &Log,
     shelf: &Shelf,
     lacks: (Range<u64>, Gone),
     own: Option<&Progress>,
-) -> Result<(F, Progress, u64), Option<Label>> {
+) -> Found<F> {
     let are_trimmed = lacks.1 == Gone::Expired;
     let mut snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
     // A later one may lack a damaged record.
     if are_trimmed && restored::may_lack::<F>(&snapshot) {
         snapshot = restored::renewed::<F>(log, shelf, snapshot).await.map_err(|_| None)?;
     }
+    read(log, snapshot, own).await
+}
+
+/// One that goes further than this, which is of no use. Nothing renews the snapshots of a log that keeps everything, so it may be of a
+/// program long gone, or of a state that is short. Or this copy has not yet fetched that of an update.
+async fn further<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    useless: Label,
+    why: Gone,
+    own: Option<&Progress>,
+) -> Found<F> {
+    let next = useless.through + 1;
+    let snapshot = match why {
+        Gone::Damaged => shelf.load(F::NAME, Some((next..next + 1, why))).await,
+        _ if useless.version >= F::VERSION || net_proto::planted!(StaleFinal) => None,
+        _ => shelf.load_newer(F::NAME, next, why).await,
+    };
+    read(log, snapshot.ok_or(Some(useless))?, own).await
+}
+
+async fn read<F: Fold>(log: &Log, snapshot: Snapshot, own: Option<&Progress>) -> Found<F> {
     let label = Some(Label::of(&snapshot));
     if let Some(own) = own
         && restored::costs::<F>(log, own, &snapshot.progress, restored::SEARCH).await == Ok(Answer::Yes)

@@ -32,9 +32,8 @@ impl Load {
         Self { name, lacks, answer, rescue: None, is_for_newer: false }
     }
 
-    /// If the newer one does not go so far, it replaces none here: then one is ordered, as for a damaged record.
-    pub fn newer(name: String, through: u64, answer: Sender<Snapshot>) -> Self {
-        Self { is_for_newer: true, ..Self::new(name, Some((through..through + 1, Gone::Damaged)), answer) }
+    pub fn newer(name: String, lacks: (Range<u64>, Gone), answer: Sender<Snapshot>) -> Self {
+        Self { is_for_newer: true, ..Self::new(name, Some(lacks), answer) }
     }
 
     /// How far behind the fold is, if it has come after its copy has trimmed: as it is new, or was forgotten meanwhile.
@@ -104,7 +103,7 @@ impl Keeper {
                 self.say();
             }
             if !load.answer.is_closed()
-                && (waits || self.may_come(&name, lacks).await || self.may_be_made(&mut load))
+                && (waits || self.may_come(&load, lacks).await || self.may_be_made(&mut load))
             {
                 self.loads.push(load);
             }
@@ -129,7 +128,8 @@ impl Keeper {
     fn may_be_made(&self, load: &mut Load) -> bool {
         let (name, Status { members, folds, committed, .. }) = (load.name.as_str(), self.group.status());
         let is_open = self.group.is_open_elsewhere(name);
-        let is_known = members.len() > 1 && folds.contains(&load.name);
+        // Then voters that are away are waited for.
+        let is_known = members.len() > 1 && folds.contains(&load.name) && !load.is_for_newer;
         // Events need no records from before their name.
         let is_needed = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
         let takes_any = load.lateness().is_some();
@@ -141,7 +141,8 @@ impl Keeper {
         patience.are_damaged = matches!(load.lacks, Some((_, Gone::Damaged)));
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
-                if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>
+                if why == Gone::Damaged && (is_open && !load.is_for_newer || is_known)
+                    || is_needed && is_known =>
             {
                 let (fold, tells) = (load.name.clone(), self.tells.clone());
                 let in_vain = move || _ = tells.try_send(News::InVain(fold));
@@ -160,7 +161,8 @@ impl Keeper {
 
     /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
     /// without them, and its state would replace theirs.
-    async fn may_come(&mut self, name: &str, lacks: Option<u64>) -> bool {
+    async fn may_come(&mut self, load: &Load, lacks: Option<u64>) -> bool {
+        let name = load.name.as_str();
         // The copy may not have heard yet what is lacking here.
         let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
         let offered = || offers.keys().filter(|saved| saved.name == name);
@@ -177,8 +179,16 @@ impl Keeper {
                     .iter()
                     .any(|member| !member.votes && member.node != self.mesh.id())
         };
-        let is_sure = if is_used { heard == voters && !awaits_learner() } else { 2 * heard > voters };
-        offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure
+        let is_sure = if is_used && !load.is_for_newer {
+            heard == voters && !awaits_learner()
+        } else {
+            2 * heard > voters
+        };
+        // One that is ahead is offered when the copy has caught up with it.
+        let is_held =
+            |lacks| self.group.furthest_elsewhere(name) >= lacks && !net_proto::planted!(AheadIsNone);
+        offered().any(|saved| saved.covers() >= lacks.unwrap_or(1))
+            || lacks.is_some_and(|lacks| is_held(lacks) || !is_sure)
     }
 }
 

@@ -382,6 +382,9 @@ impl Task {
         if !self.copy.newer_elsewhere().eq(&desk.newer) {
             desk.newer = self.copy.newer_elsewhere().cloned().collect();
         }
+        if !self.copy.better_elsewhere().eq(&desk.better) {
+            desk.better = self.copy.better_elsewhere().cloned().collect();
+        }
         for told in news {
             match told {
                 Told::From(next) => {

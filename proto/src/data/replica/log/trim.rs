@@ -226,6 +226,11 @@ impl Replicated {
         self.trimming.snapshots.newer()
     }
 
+    /// The snapshots of connected members that would replace this copy's. Those that are ahead of its records are not offered yet.
+    pub fn better_elsewhere(&self) -> impl Iterator<Item = &Saved> {
+        self.trimming.snapshots.better().map(|(_, saved)| saved)
+    }
+
     /// How many voters are heard and have said which snapshots they hold, this copy among them if it votes; and how many voters there are.
     pub fn voters_heard(&self) -> (usize, usize) {
         let Phase::Keeping(replica, _) = &self.phase else { return (0, 0) };
