@@ -1,9 +1,12 @@
 //! A `NetDb` beside a model: what its calls have said is what all members have.
 
-use net_sdk::FoldError;
-use net_sdk::db::{Models, NetDb, Status};
+use std::pin::pin;
+
+use net_proto::fold::MAX_SKIPPED;
+use net_sdk::db::{Change, Models, NetDb, Status};
 use net_sdk::fold::Fold;
 use net_sdk::log::Gone;
+use net_sdk::{FoldError, rt};
 
 use super::crew::{ALL, Crew, KEEP, Outcome, VOTERS, WATCH};
 use super::tally::Kind;
@@ -165,4 +168,25 @@ pub(super) fn lacking(crew: &mut Crew) -> Outcome {
     // That has not closed its log: the others may need its vote.
     crew.kills(1);
     crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+/// Its caller looks again only when more changes were refused than a state remembers. It hears `Ok` exactly for one that is never refused.
+pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (db, creates) = (opens(crew, 1)?, crew.case([false, true]));
+    let said = crew.does(1, "available: changes are made", async move {
+        let mut id = u64::MAX;
+        let mut call = pin!(change(&db, usize::from(!creates), &mut id));
+        if let Ok(said) = rt::timeout(ms(0), &mut call).await {
+            return Ok(said);
+        }
+        let mut last = None;
+        for number in 1..=2 * MAX_SKIPPED as u64 {
+            last = Some(db.fold().append(&Change::TaskDeleted { id: u64::MAX - number })?);
+        }
+        db.fold().through(last.expect("there are some").await?).await?;
+        Ok::<_, FoldError>(call.await)
+    })?;
+    let is_true = if creates { said.is_ok() } else { matches!(said, Err(FoldError::Forgotten { .. })) };
+    crew.holds(&format!("told: {said:?} is what is known of a change"), is_true)
 }

@@ -418,6 +418,12 @@ const ALL: &[(&str, Drill)] = &[
     ("the snapshot of an update is renewed while a member catches up", stale::moving),
     ("an update has no `migrate`, and nobody gives it a state", stale::unmigrated),
     ("the first snapshot of an update is overtaken", stale::overtaken),
+    ("a name is repeated whose record all voters have lost", twice::lost_name),
+    ("an old program needs a state, and all old ones have skipped a record", updates::none_to_give),
+    ("the only updated member closes its state for moments", updates::pauses),
+    ("the outcome of a change is forgotten before its caller looks", database::forgotten),
+    ("a subscriber waits at a member that goes on from a snapshot", readers::leapt),
+    ("a copy could trim behind the first of two new snapshots", remains::uneven),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

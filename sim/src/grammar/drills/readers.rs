@@ -4,6 +4,7 @@ use net_sdk::channel::{Cursor, Item};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, WATCH};
 use super::events::{CHANNEL, MANY, come, open, publish};
+use super::gaps::megabytes;
 use super::walks::grows_beyond_backup;
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -105,4 +106,39 @@ pub(super) fn outnumbered(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     crew.shows(2, "told: that its side is the greater one", ms(0), &|it| !it.is_outnumbered)?;
     come(crew, 0..3)
+}
+
+/// A subscriber waits at a member whose disk hangs so briefly that it goes on serving, and that then goes on from a snapshot. No event
+/// follows that would wake it.
+pub(super) fn leapt(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    let node = crew.case([3, DESK]);
+    let (own, mesh) = (open(crew, 3, MANY)?, crew.mesh(node)?);
+    let mut items = crew.does(node, "events: a subscriber joins", async move {
+        mesh.subscribe(CHANNEL).after(Cursor::default()).await
+    })?;
+    publish(crew, 3, &own, 0..1)?;
+    let had = crew.begins(node, async move {
+        let mut had = Vec::new();
+        while had.len() < 4 {
+            if let Item::Event(event) = items.next().await? {
+                had.extend_from_slice(&event.bytes);
+            }
+        }
+        Some(had)
+    });
+    let other = open(crew, 1, MANY)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(3, RECORDS).stall();
+    // Else it would still get the events as records.
+    megabytes(crew, 1, 6)?;
+    publish(crew, 1, &other, 1..4)?;
+    megabytes(crew, 1, 3)?;
+    // No snapshots are held back for it once the log rests.
+    crew.world.run_for(WATCH / 2)?;
+    drop(other);
+    crew.folder(3, RECORDS).go_on();
+    let had = crew.ends("events: a subscriber gets those of a snapshot", &had)?;
+    crew.equal("events: a subscriber gets each one once", had, Some((0..4).collect()))
 }

@@ -49,13 +49,26 @@ pub(super) fn damaged(crew: &mut Crew) -> Outcome {
 
 /// All voters are gone when member 3, which catches up, has the first of two new snapshots. The answer is its file.
 pub(super) fn between_two(crew: &mut Crew) -> Outcome<String> {
+    between(crew, false).map(|(newer, _)| newer)
+}
+
+/// `is_uneven`: what it had of that state is far older than its other snapshot, and it has the time to trim. Also whether that file is still
+/// the only new one.
+fn between(crew: &mut Crew, is_uneven: bool) -> Outcome<(String, bool)> {
     crew.found(KEEP)?;
     crew.compute(&[1], OLD)?;
     crew.compute(&[2], APART)?;
     crew.trim(&VOTERS)?;
+    if is_uneven {
+        crew.rests(2)?;
+        (0..2).try_for_each(|_| crew.floods(1))?;
+    }
     // No snapshot has this one.
     crew.appends(3, Kind::Plain, 0)?;
     crew.closes(3)?;
+    if is_uneven {
+        crew.compute(&[2], APART)?;
+    }
     let (had, files) = (crew.records.clone(), crew.snapshots(3));
     (0..8).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
     crew.trim(&[1, 2])?;
@@ -68,10 +81,14 @@ pub(super) fn between_two(crew: &mut Crew) -> Outcome<String> {
         crew.holds("healed: a snapshot comes", crew.world.now() < end)?;
         crew.world.run_for(ms(20))?;
     };
+    if is_uneven {
+        crew.world.run_for(ms(600))?;
+    }
     VOTERS.into_iter().for_each(|node| crew.kills(node));
     crew.folder(3, SNAPSHOTS).mend(0);
     crew.records = had;
-    Ok(newer)
+    let is_alone = crew.snapshots(3).iter().all(|it| *it == newer || files.contains(it));
+    Ok((newer, is_alone))
 }
 
 /// Member 3 has them as they were when it left.
@@ -85,6 +102,17 @@ pub(super) fn has_both_states(crew: &mut Crew) -> Outcome {
 /// It is recovered once the new one is moved away.
 pub(super) fn halfway(crew: &mut Crew) -> Outcome {
     between_two(crew)?;
+    goes_back(crew)
+}
+
+/// The same, and the records behind the earlier one are more than it keeps.
+pub(super) fn uneven(crew: &mut Crew) -> Outcome {
+    // In a few seeds the other one has come meanwhile.
+    let (_, is_alone) = between(crew, true)?;
+    if is_alone { goes_back(crew) } else { Ok(()) }
+}
+
+fn goes_back(crew: &mut Crew) -> Outcome {
     let is_open = crew.case([false, true]);
     let file = refusal(crew, 3, is_open)?;
     crew.removes(3, SNAPSHOTS, &file);

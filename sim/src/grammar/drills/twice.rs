@@ -136,3 +136,24 @@ pub(super) fn missed_name(crew: &mut Crew) -> Outcome {
         again => crew.equal("once: it is where it was", again, Ok(first)),
     }
 }
+
+/// All voters have lost the record, and no leader remembers its name.
+pub(super) fn lost_name(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (log, records) = (crew.log(1), [Kind::Marked.record(0)]);
+    let name = crew.on(1, "error: a machine runs", async move { log.append_name() })?;
+    apart(crew, &[Kind::Plain])?;
+    let (log, same) = (crew.log(1), records.clone());
+    let first =
+        crew.does(1, "available: an append with a name", async move { log.append_once(name, &same).await })?;
+    apart(crew, &[Kind::Plain, Kind::Plain])?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    all_lose(crew, Kind::Marked)?;
+    crew.open(&VOTERS)?;
+    let node = crew.case([1, 2]);
+    let log = crew.log(node);
+    match crew.on(node, "once: a repetition ends", async move { log.append_once(name, &records).await })? {
+        Err(LogError::Unsure) => Ok(()),
+        again => crew.equal("once: it is where it was", again, Ok(first)),
+    }
+}

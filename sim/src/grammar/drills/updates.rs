@@ -274,3 +274,37 @@ pub(super) fn learner_starting(crew: &mut Crew) -> Outcome {
     crew.patience = 3 * MINUTE;
     crew.compute(&[1], OLD)
 }
+
+/// All old states have skipped a record, so none can be given: an old program that needs one is told so, however many snapshots they have made.
+pub(super) fn none_to_give(crew: &mut Crew) -> Outcome {
+    update(crew, &[1])?;
+    crew.appends(1, Kind::Novel, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&VOTERS))?;
+    let node = crew.case([SPARE, 1]);
+    crew.stops(node)?;
+    crew.open(&[node])?;
+    crew.patience = 2 * MINUTE;
+    let call = tally::open(crew.log(node), OLD);
+    crew.fails(node, "updated: nobody has a whole old state", call, |it| {
+        matches!(it, FoldError::Version { found: 2, own: 1, .. })
+    })
+}
+
+/// The only updated member closes its state again and again, each time for less than 10 s. Such pauses do not add up.
+pub(super) fn pauses(crew: &mut Crew) -> Outcome {
+    update(crew, &[1])?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.trim(&VOTERS)?;
+    crew.rests(1)?;
+    crew.compute(&[1], NEW)?;
+    crew.world.run_for(WATCH)?;
+    let (before, open) = (crew.snapshots(2), crew.case([WATCH / 4, 3 * WATCH]));
+    for _ in 0..4 {
+        crew.rests(1)?;
+        crew.world.run_for(2 * WATCH)?;
+        crew.equal("updated: that is not taken back in a short pause", &crew.snapshots(2), &before)?;
+        crew.compute(&[1], NEW)?;
+        crew.world.run_for(open)?;
+    }
+    Ok(())
+}

@@ -207,13 +207,24 @@ pub(super) fn fork(crew: &mut Crew) -> Outcome {
         crew.appends(1, Kind::Marked, 0)?;
     }
     crew.cuts(1, false);
-    for (node, other) in [(1, 2), (1, 3), (2, 1), (3, 1)] {
-        let (rule, id) = (format!("told: that {other} has another history"), crew.id(other));
-        crew.shows(node, &rule, 5 * WATCH, &|it| it.strangers.contains(&id))?;
-    }
+    are_strangers(crew)?;
+    // They stay so over new lanes, after more terms than a lineage has.
+    crew.closes(1)?;
+    (0..70).try_for_each(|turn| crew.elects(2 + turn % 2))?;
+    crew.cuts(1, true);
+    crew.open(&[1])?;
+    crew.cuts(1, false);
+    are_strangers(crew)?;
     crew.has_all(1)?;
     crew.records = theirs;
     crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+fn are_strangers(crew: &mut Crew) -> Outcome {
+    [(1, 2), (1, 3), (2, 1), (3, 1)].into_iter().try_for_each(|(node, other)| {
+        let (rule, id) = (format!("told: that {other} has another history"), crew.id(other));
+        crew.shows(node, &rule, 5 * WATCH, &|it| it.strangers.contains(&id))
+    })
 }
 
 /// In each step one member gets a vote or loses it, often the leader. As soon as that has the list, the power of the others fails, and

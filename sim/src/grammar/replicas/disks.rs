@@ -184,6 +184,13 @@ pub(super) fn last_vote(disk: &Disk, copy: u64) -> Option<(u64, u64)> {
     disk.find_synced(|name, file| name.starts_with('0').then(|| newest(file)).flatten())
 }
 
+/// Whom a copy has voted for in this term, and the place of its last record then.
+pub(super) fn ballot(disk: &Disk, copy: u64, term: u64) -> Option<(u64, (u64, u64))> {
+    let has_voted = |it: &Mark| it.copy == copy && it.term == term && it.vote != 0;
+    let first = |file: &[u8]| Mark::all(file).take_while(has_voted).last().map(|it| (it.vote, it.last));
+    disk.find_synced(|name, file| name.starts_with('0').then(|| first(file)).flatten())
+}
+
 /// The term of the record that a copy would have at this position, if the power failed now and left it in `term`. `copy` is a follower;
 /// `None` is whichever has stood in that term.
 pub(super) fn term_at(disk: &Disk, copy: Option<u64>, term: u64, position: u64) -> Option<u64> {

@@ -10,7 +10,7 @@ use net_proto::replica::{REACHED, Say};
 use net_proto::time::Duration;
 
 use super::commits::end;
-use super::disks::{files, is_named, last_vote};
+use super::disks::{ballot, files, is_named, last_vote};
 use super::kept::remembers;
 use super::marks::{ACKNOWLEDGED, VOTED};
 use crate::checkers::{Broken, Checker, Seen, Wants};
@@ -26,8 +26,18 @@ const LOOK: Duration = ms(2);
 
 /// From now on the run fails at a promise that a loss of power would break.
 pub(in crate::grammar) fn watch(world: &mut World) {
-    let (ballots, votes, owners, leaders, acks, homes, looks) = Default::default();
-    world.check(Promises { disks: world.disks(), ballots, votes, owners, leaders, acks, homes, looks });
+    let (ballots, calls, votes, owners, leaders, acks, homes, looks) = Default::default();
+    world.check(Promises {
+        disks: world.disks(),
+        ballots,
+        calls,
+        votes,
+        owners,
+        leaders,
+        acks,
+        homes,
+        looks,
+    });
 }
 
 /// How a run has ended, unless the marks of a copy break a rule: that comes first, as a wait that fails much later would not name the cause.
@@ -50,6 +60,8 @@ struct Promises {
     disks: Disks,
     /// Copy, term, and whether it stood itself.
     ballots: BTreeSet<(u64, u64, bool)>,
+    /// By copy and term: the last place with which it has called for votes.
+    calls: BTreeMap<(u64, u64), (u64, u64)>,
     /// By copy and term: whom its disk named when a vote left.
     votes: BTreeMap<(u64, u64), u64>,
     /// The machine of each copy that has voted or led.
@@ -99,7 +111,19 @@ impl Promises {
             }
             found => sometimes!(VOTED, found.is_some()),
         }
-        Ok(())
+        if stands { Ok(()) } else { self.votes_forward(node, (copy, term)) }
+    }
+
+    /// A vote for a log that is behind does harm only if it makes a majority, and the difference is committed.
+    fn votes_forward(&self, node: u32, (copy, term): (u64, u64)) -> Verdict {
+        let [(disk, _)] = &self.copies(node, copy)[..] else { return Ok(()) };
+        let Some((vote, own)) = ballot(disk, copy, term) else { return Ok(()) };
+        match self.calls.get(&(vote, term)) {
+            Some(last) if *last < own && own.0 < term => Err(format!(
+                "votes: one leaves in term {term} for a log that ends at {last:?}, and its own ends at {own:?}"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Whether a copy may have forgotten a vote through no fault of its own, as one from a backup has. Other damage it has to notice, by its note.
@@ -170,7 +194,8 @@ impl Promises {
             let key = (head.copy, head.term);
             match head.frame().map(|frame| frame.say) {
                 None if head.is_batch() => self.leads(node, &head)?,
-                Some(Say::Vote { is_asking: false, .. }) => {
+                Some(Say::Vote { is_asking: false, last }) => {
+                    self.calls.insert(key, (last.term, last.position));
                     self.voted(node, key, true)?;
                     self.votes_once(node, key, None)?;
                 }
