@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, Asked, PAGE, Piece, Request};
+use super::store::{CHUNK, list_of};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, open_copy, pause};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
@@ -233,6 +234,10 @@ impl RemoteLog {
                 break;
             } else {
                 all.extend(bytes);
+                // At a busy member the next one may be there before it could be asked for the end of this one.
+                if all.len() <= CHUNK && list_of(&all).is_some_and(|list| list.id() == blob) {
+                    break;
+                }
             }
         }
         let Ok(Snapshot { progress, state, .. }) = Snapshot::decode_exact(&all) else { return Ok(None) };

@@ -20,7 +20,7 @@ use crate::port::{Events, Port};
 use crate::rt;
 
 /// Bytes of a chunk. All cut alike, so whoever has a snapshot can make its list.
-const CHUNK: usize = 256 << 10;
+pub(super) const CHUNK: usize = 256 << 10;
 /// To go through what an earlier fetch has left counts as headway only after so long, and not if the disk has refused that one. A member
 /// without room for more does it at each try and at each start; but one that is slow must still be waited for.
 const RESUMING: Duration = Duration::from_secs(20);
