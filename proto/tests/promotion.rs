@@ -228,7 +228,7 @@ impl World {
         // Which faults it were matters only while another may follow.
         let last = self.faults.last().filter(|_| self.left.faults > 0).map(|fault| *fault as u8);
         let all = (&self.ledger, leaders, self.fence, self.calls, self.left.faults, last);
-        *blake3::hash(&postcard::to_allocvec(&all).expect("it can be encoded")).as_bytes()
+        *blake3::hash(&postcard::to_vec(&all).expect("it can be encoded")).as_bytes()
     }
 }
 

@@ -65,8 +65,8 @@ pub const fn chance(draw: u64, ppm: u32) -> bool {
 pub fn bytes32(seed: u64, domain: Domain, key: u64, n: u64) -> [u8; 32] {
     let mut out = [0; 32];
     let first = draw(seed, domain, key, n);
-    for (i, chunk) in out.chunks_exact_mut(8).enumerate() {
-        chunk.copy_from_slice(&mix(first ^ (i as u64) << 56 ^ 0x5eed).to_le_bytes());
+    for (i, chunk) in out.as_chunks_mut().0.iter_mut().enumerate() {
+        *chunk = mix(first ^ (i as u64) << 56 ^ 0x5eed).to_le_bytes();
     }
     out
 }

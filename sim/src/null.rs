@@ -34,12 +34,12 @@ pub(crate) const fn mum(a: u64, b: u64) -> u64 {
 pub(crate) fn fold(mut state: u64, bytes: &[u8]) -> u64 {
     const K: u64 = 0x9fb2_1c65_1e98_df25;
     let word = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
-    let mut chunks = bytes.chunks_exact(16);
-    for chunk in &mut chunks {
+    let (chunks, rest) = bytes.as_chunks::<16>();
+    for chunk in chunks {
         state = mum(word(&chunk[..8]) ^ K, word(&chunk[8..]) ^ state);
     }
     let mut last = [0; 16];
-    last[..chunks.remainder().len()].copy_from_slice(chunks.remainder());
+    last[..rest.len()].copy_from_slice(rest);
     let state = mum(word(&last[..8]) ^ K, word(&last[8..]) ^ state);
     mix(state ^ (bytes.len() as u64).wrapping_mul(K))
 }

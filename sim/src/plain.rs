@@ -198,8 +198,8 @@ pub(crate) fn relayed(packet: &[u8], nicks: &BTreeMap<u32, u32>) -> Option<Vec<u
     frames.into_iter().find_map(|frame| {
         let (head, rest) = frame.split_first()?;
         let (done, total) = (usize::from(head & 7), usize::from(head >> 3 & 7));
-        let way = rest.get(..4 * total)?.chunks_exact(4);
-        let way = way.map(|nick| nicks.get(&u32::from_le_bytes(nick.try_into().ok()?)).copied());
+        let (way, _) = rest.get(..4 * total)?.as_chunks();
+        let way = way.iter().map(|nick| nicks.get(&u32::from_le_bytes(*nick)).copied());
         let way: Vec<u32> = way.collect::<Option<_>>()?;
         (done > 0).then(|| way.get(..done).map(<[u32]>::to_vec))?
     })

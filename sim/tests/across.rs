@@ -32,7 +32,7 @@ fn works(world: &mut World, host: u32, mesh: Mesh, life: u32) {
         rt::enter(runtime, async move {
             let _on = mesh.serve("life", move |_, (): ()| async move { Ok(life) }).await.unwrap();
             let plant = mesh.channel("plant/*").open().await.unwrap();
-            for n in 0u32.. {
+            for n in 0u32..=u32::MAX {
                 plant.publish("plant/7", &(life, n)).unwrap();
                 rt::sleep(500 * MS).await;
             }

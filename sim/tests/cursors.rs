@@ -92,11 +92,10 @@ fn the_loss_at_one_channel_does_not_set_a_cursor_back_at_another() {
     let (before, after) = all.on(0, async move {
         let mut items = mesh.subscribe("plant").after(Cursor::default()).await.unwrap();
         while rt::timeout(secs(1), items.next()).await.is_ok() {}
-        let mut entries: Entries =
-            postcard::from_bytes(&postcard::to_allocvec(&items.cursor()).unwrap()).unwrap();
+        let mut entries: Entries = postcard::from_bytes(&postcard::to_vec(&items.cursor()).unwrap()).unwrap();
         let (.., (near, ..)) = entries.iter_mut().find(|entry| entry.0 == id(1)).unwrap();
         near.as_mut().unwrap().minor += 5;
-        let ahead: Cursor = postcard::from_bytes(&postcard::to_allocvec(&entries).unwrap()).unwrap();
+        let ahead: Cursor = postcard::from_bytes(&postcard::to_vec(&entries).unwrap()).unwrap();
         let mut items = mesh.subscribe("plant").after(ahead.clone()).await.unwrap();
         assert!(matches!(items.next().await, Some(Item::Refused { .. })));
         (ahead, items.cursor())

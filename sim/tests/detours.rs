@@ -40,7 +40,7 @@ impl Detour {
         let (to, wants) = (peer.clone(), wanted.clone());
         all.begin(0, async move {
             let stream = to.open_stream("logs", Reliable).await.unwrap();
-            for sent in 0.. {
+            for sent in 0..=usize::MAX {
                 while sent >= wants.load(Relaxed) {
                     rt::sleep(10 * MS).await;
                 }

@@ -88,7 +88,7 @@ where
         let live = live.clone();
         world.start_task(host, |runtime| {
             rt::enter(runtime, async move {
-                for _ in 0u64.. {
+                loop {
                     if live().await.is_err() {
                         rt::sleep(millis(100)).await;
                     }

@@ -46,7 +46,7 @@ fn publish(all: &mut Machines, name: &'static str, events: Range<u32>) -> Channe
 }
 
 fn resume(all: &mut Machines, cursor: &Cursor) -> Subscription {
-    let saved = postcard::from_bytes(&postcard::to_allocvec(cursor).unwrap()).unwrap();
+    let saved = postcard::from_bytes(&postcard::to_vec(cursor).unwrap()).unwrap();
     let resuming = all.node(0).subscribe("plant/7").after(saved);
     all.on(0, async { resuming.await.expect("it subscribes") })
 }

@@ -235,7 +235,7 @@ fn whole_or_an_error(s: Sim) -> Result<(), net_sim::Failure> {
         let task = async move {
             let mesh = builder.start().await.unwrap();
             let _on = serve(&mesh, mine.clone()).await;
-            for round in 0.. {
+            for round in 0..=u64::MAX {
                 for to in &others {
                     // One in five gives up somewhere.
                     let limit = if round % 5 == 4 { MS * (round as u32 % 97) } else { secs(60) };

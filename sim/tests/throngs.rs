@@ -144,7 +144,7 @@ fn two_members_that_append_the_same_names_in_opposite_orders_agree_on_each() {
 #[test]
 fn a_name_from_beyond_all_positions_is_not_appended_behind_a_backlog_either() {
     let mut all = three(3, u64::MAX);
-    let name = postcard::from_bytes(&postcard::to_allocvec(&[u64::MAX; 2]).unwrap()).unwrap();
+    let name = postcard::from_bytes(&postcard::to_vec(&[u64::MAX; 2]).unwrap()).unwrap();
     let log = all.log(1);
     all.begin(1, append_named(log.clone(), 200));
     all.run_for(MS);

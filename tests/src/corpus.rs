@@ -335,7 +335,7 @@ fn packet_headers() -> Vec<Vec<u8>> {
 fn acks() -> Vec<Ack> {
     let ecn = EcnCounts { ect0: 70, ect1: 0, ce: 3 };
     vec![
-        Ack { delay_us: 0, ranges: vec![0..=0], ecn: None },
+        Ack { delay_us: 0, ranges: Vec::from_iter(Some(0..=0)), ecn: None },
         Ack { delay_us: 900, ranges: vec![100..=120, 70..=80, 3..=3], ecn: None },
         Ack { delay_us: 25_000, ranges: vec![1_000_000..=1_000_001, 0..=999_997], ecn: Some(ecn) },
     ]

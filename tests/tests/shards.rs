@@ -346,8 +346,8 @@ fn sessions_roam_between_shards_and_stay_where_they_are() {
         assert!(moved, "client {client} is reached at its new address");
     }
     assert!(net.forwarded[&5] > 1000, "packets by the index's shard: {:?}", net.forwarded);
-    for shard in 0..SHARDS {
-        assert_eq!(net.nodes[shard].stats().drops.unknown_index, 0, "no shard saw another's packet");
+    for shard in &net.nodes[..SHARDS] {
+        assert_eq!(shard.stats().drops.unknown_index, 0, "no shard saw another's packet");
     }
 }
 

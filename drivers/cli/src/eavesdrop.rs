@@ -143,11 +143,11 @@ pub fn found_in(text: &[u8], markers: &[Vec<u8>]) -> usize {
 
 /// Up to `n` pieces of 16 bytes from all over `text` that are varied enough not to occur by chance.
 pub fn markers(text: &[u8], n: usize) -> Vec<Vec<u8>> {
-    let varied = |piece: &[u8]| entropy_of(piece) > 2.5;
+    let varied = |piece: &&[u8; 16]| entropy_of(*piece) > 2.5;
     let step = (text.len() / n.max(1)).max(16);
     (0..n)
-        .filter_map(|i| text.get(i * step..)?.chunks_exact(16).take(step.div_ceil(16)).find(|p| varied(p)))
-        .map(<[u8]>::to_vec)
+        .filter_map(|i| text.get(i * step..)?.as_chunks().0.iter().take(step.div_ceil(16)).find(varied))
+        .map(|piece| piece.to_vec())
         .collect()
 }
 

@@ -102,7 +102,12 @@ impl Connection {
     /// Connects. `Ok`: the server knows this client and let it in.
     pub async fn open(options: JetStream) -> Result<Self, AdapterError> {
         // An application with two libraries for TLS must choose; here ring does the work.
-        _ = async_nats::rustls::crypto::ring::default_provider().install_default();
+        #[expect(
+            deprecated,
+            reason = "ring has no post-quantum key exchange; the other provider is a further C library"
+        )]
+        let ring = async_nats::rustls::crypto::ring::default_provider();
+        _ = ring.install_default();
         let address = |text: &String| {
             text.parse::<ServerAddr>()
                 .map_err(|error| AdapterError::Config(format!("server address: {error}")))

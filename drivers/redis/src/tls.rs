@@ -13,6 +13,14 @@ use rustls::{ClientConnection, SignatureScheme};
 
 use crate::socket::Socket;
 
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange; the other provider is a further C library"
+)]
+fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// What TLS trusts and shows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsConfig {
@@ -44,8 +52,7 @@ impl Identity {
         };
         let chain = CertificateDer::pem_slice_iter(&certificates).collect::<Result<Vec<_>, _>>();
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|why| why.to_string())?;
-        let provider = rustls::crypto::ring::default_provider();
-        CertifiedKey::from_der(chain.map_err(|why| why.to_string())?, key, &provider)
+        CertifiedKey::from_der(chain.map_err(|why| why.to_string())?, key, &provider())
             .map_err(|why| why.to_string())
     }
 }
@@ -80,11 +87,10 @@ pub(crate) fn config(from: &TlsConfig) -> Result<Arc<rustls::ClientConfig>, Stri
     if roots.is_empty() {
         return Err("no certificate of an authority is there to trust".into());
     }
-    let builder =
-        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|why| why.to_string())?
-            .with_root_certificates(roots);
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|why| why.to_string())?
+        .with_root_certificates(roots);
     let config = match &from.identity {
         None => builder.with_no_client_auth(),
         Some(identity) => {

@@ -450,8 +450,8 @@ impl Peer {
     /// grants count there. The root's guards are in [`Mesh::guards`]. It waits and fails as [`Peer::may`] does.
     pub async fn guarded_by(&self, right: Right, name: &str) -> Result<Vec<EntityId>, crate::CallError> {
         let answer = self.ask_right(right, name).await?.unwrap_or_default();
-        let keys = answer.get(1 + size_of::<u64>()..).unwrap_or_default().chunks_exact(32);
-        Ok(keys.take(KEYS).filter_map(|key| key.try_into().ok().map(EntityId)).collect())
+        let (keys, _) = answer.get(1 + size_of::<u64>()..).unwrap_or_default().as_chunks();
+        Ok(keys.iter().take(KEYS).copied().map(EntityId).collect())
     }
 
     /// `None`: nothing is guarded there.

@@ -66,7 +66,7 @@ fn method<'a>(service: &Ident, item: &'a TraitItemFn) -> syn::Result<Method<'a>>
     }
     let mut inputs = sig.inputs.iter();
     match inputs.next() {
-        Some(FnArg::Receiver(me)) if me.reference.is_some() && me.mutability.is_none() => {}
+        Some(FnArg::Receiver(me)) if matches!(me.kind, syn::ReceiverKind::Reference(_, _, None)) => {}
         other => {
             let at = other.map_or_else(|| sig.ident.span(), Spanned::span);
             return Err(Error::new(at, "calls run side by side: the first argument is `&self`"));

@@ -2,6 +2,7 @@
 
 mod once;
 mod replicated;
+mod value;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -19,8 +20,6 @@ use net_proto::log::{
 use net_proto::replica::Failure;
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant, nanos};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::apart::{apart, give_way};
 use crate::bell::{Bell, lock};
@@ -30,6 +29,7 @@ use crate::wait::{Place, Waiters, Wakers};
 pub use once::AppendName;
 use replicated::Desk;
 pub use replicated::{Group, Replicating, Wishing};
+pub use value::{record_value, sized_record, unreadable, unwritable, value_record};
 
 const NAME: &str = "net log";
 /// Bytes of durable records that a log on disk keeps in memory for readers.
@@ -132,33 +132,6 @@ impl LogError {
     /// Whether the same call may succeed later without a change of arguments.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::NoRoom | Self::Refused(Refused::Full))
-    }
-}
-
-/// A value as a record: the version of its type, then postcard.
-pub fn value_record<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, LogError> {
-    sized_record(version, value, 1)
-}
-
-/// The same for a record that is likely to fit into so many bytes: a large one is not copied while it grows.
-pub fn sized_record<T: Serialize>(version: u8, value: &T, bytes: usize) -> Result<Vec<u8>, LogError> {
-    let mut record = Vec::with_capacity(bytes);
-    record.push(version);
-    let why = |why: postcard::Error| LogError::Value { position: 0, why: why.to_string() };
-    postcard::to_extend(value, record).map_err(why)
-}
-
-/// The value of a record that [`value_record`] made with the same version.
-pub fn record_value<T: DeserializeOwned>(version: u8, position: u64, record: &[u8]) -> Result<T, LogError> {
-    let bad = |why: String| LogError::Value { position, why };
-    match record.split_first() {
-        Some((its, value)) if *its == version => match postcard::take_from_bytes(value) {
-            Ok((value, [])) => Ok(value),
-            Ok(_) => Err(bad("the type had more fields: raise the version when a type changes".into())),
-            Err(why) => Err(bad(why.to_string())),
-        },
-        Some((its, _)) => Err(bad(format!("it has version {its}, not {version}"))),
-        None => Err(bad("it is empty".into())),
     }
 }
 

@@ -6,13 +6,10 @@ const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 #[must_use]
 pub fn of(key: &[u8]) -> u64 {
     let mut state = MIX ^ (key.len() as u64).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    let mut words = key.chunks_exact(8);
-    for word in &mut words {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(word);
-        state = fold(state ^ u64::from_le_bytes(bytes), MIX);
+    let (words, rest) = key.as_chunks();
+    for word in words {
+        state = fold(state ^ u64::from_le_bytes(*word), MIX);
     }
-    let rest = words.remainder();
     let mut bytes = [0; 8];
     for (to, from) in bytes.iter_mut().zip(rest) {
         *to = *from;

@@ -381,12 +381,12 @@ fn the_opener_learns_the_refusal() {
 
 #[test]
 fn a_command_is_written_with_the_number_of_its_plane() {
-    let bytes = postcard::to_allocvec(&ToyCommand::Counter(true)).unwrap();
+    let bytes = postcard::to_vec(&ToyCommand::Counter(true)).unwrap();
     assert_eq!(bytes, [5, 1]);
     assert!(matches!(postcard::from_bytes(&bytes), Ok(ToyCommand::Counter(true))));
     assert!(postcard::from_bytes::<ToyCommand>(&[9, 1]).is_err(), "no such plane");
     assert!(postcard::from_bytes::<ToyCommand>(&[5]).is_err(), "cut off");
-    assert_eq!(postcard::to_allocvec(&ToyEvent::Echo(7)).unwrap(), [1, 7]);
+    assert_eq!(postcard::to_vec(&ToyEvent::Echo(7)).unwrap(), [1, 7]);
     // Each plane has a port of its own, which is its number.
     assert_eq!((Toys::PORTS, Toys::port(&ToyCommand::Counter(true))), (6, 5));
     assert!(toys().takes(5) && toys().takes(0));

@@ -604,8 +604,8 @@ fn roam(to: core::net::SocketAddr) {
     let moved = Path::udp(to);
     assert!(net.events[1].iter().any(|e| matches!(e, Event::PathChanged { path, .. } if *path == moved)));
     assert_eq!(net.nodes[1].peer_stats(b).unwrap().path, moved);
-    for n in 0..2 {
-        assert!(!net.events[n].iter().any(|e| matches!(e, Event::Disconnected { .. })));
+    for events in &net.events[..2] {
+        assert!(!events.iter().any(|e| matches!(e, Event::Disconnected { .. })));
     }
 }
 
@@ -633,8 +633,7 @@ fn what_was_recorded_replays() {
     net.run(Duration::from_secs(5));
     // Only the bytes of the tape reach the second life of the node.
     let tape = net.tape.take().unwrap();
-    let bytes =
-        postcard::to_allocvec(&tape.iter().map(|(at, step, _)| (at, step)).collect::<Vec<_>>()).unwrap();
+    let bytes = postcard::to_vec(&tape.iter().map(|(at, step, _)| (at, step)).collect::<Vec<_>>()).unwrap();
     let steps: Vec<(Instant, Step)> = postcard::from_bytes(&bytes).unwrap();
     let mut node = Node::new(config(0, 1), [0; 32], steps[0].0).unwrap();
     for ((at, step), (.., output)) in steps.into_iter().zip(&tape) {

@@ -96,7 +96,7 @@ impl Step {
 
 /// What cannot be encoded leaves nothing, and the replay differs there.
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 impl From<&Input<'_>> for Step {

@@ -93,7 +93,7 @@ impl Message {
     /// As a datagram.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; 4];
-        let body = postcard::to_allocvec(self).unwrap_or_default();
+        let body = postcard::to_vec(self).unwrap_or_default();
         out.extend_from_slice(&body);
         let check = crc32c(&body);
         out[..4].copy_from_slice(&check.to_le_bytes());

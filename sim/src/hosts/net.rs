@@ -273,7 +273,7 @@ impl Net {
     /// Something passed between a node and those who use it.
     pub fn api(&mut self, kind: u64, node: u32, value: &impl Serialize, seen: &Seen<'_>) {
         let now = self.now();
-        let bytes = postcard::to_allocvec(value).expect("it serialises");
+        let bytes = postcard::to_vec(value).expect("it serialises");
         self.trace.numbers(&[now, u64::from(node), kind]);
         self.trace.bytes(&bytes);
         self.watch.see(Duration::from_nanos(now), seen);

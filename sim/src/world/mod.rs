@@ -744,8 +744,7 @@ impl World {
             Input::Command(command) => {
                 p.chain.numbers(&[self.now, 4]);
                 self.scratch.clear();
-                let bytes = postcard::to_extend(command, std::mem::take(&mut self.scratch));
-                self.scratch = bytes.expect("a command serialises");
+                postcard::to_extend(command, &mut self.scratch).expect("a command serialises");
                 p.chain.bytes(&self.scratch);
                 p.dials += u32::from(matches!(command, Command::Dial { .. }));
                 self.watch.see(Duration::from_nanos(self.now), &Seen::Command { node: place, command });
@@ -848,8 +847,7 @@ impl World {
         let p = &mut self.places[place as usize];
         p.chain.numbers(&[self.now, 6]);
         self.scratch.clear();
-        let bytes = postcard::to_extend(&event, std::mem::take(&mut self.scratch));
-        self.scratch = bytes.expect("an event serialises");
+        postcard::to_extend(&event, &mut self.scratch).expect("an event serialises");
         p.chain.bytes(&self.scratch);
         if let Event::Connected { dial: Some(_), .. } | Event::DialFailed { .. } = &event {
             p.dials = p.dials.saturating_sub(1);

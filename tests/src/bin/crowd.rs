@@ -63,7 +63,7 @@ async fn round(streams: usize, messages: usize, readers: usize, peers: usize) ->
         tokio::spawn(async move {
             let mut bytes = 0;
             // Whoever takes the last one leaves nobody waiting.
-            while left.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok() {
+            while left.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok() {
                 bytes += read(hub.accept_stream().await?).await?;
             }
             Result::Ok(bytes)

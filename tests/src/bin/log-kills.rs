@@ -83,7 +83,7 @@ async fn check_log(folder: &Path, known: &mut Known) {
 
 /// Creates tasks and memories, and prints them.
 async fn create(folder: &Path, life: &str) {
-    for number in 0u64.. {
+    for number in 0u64..=u64::MAX {
         let db = NetDb::open(folder).await.expect("the database opens");
         let text = format!("{life} {number}");
         println!("{} {text}", db.tasks().create(&text).await.expect("a task"));

@@ -162,7 +162,7 @@ impl UdpTx for Tx {
         }
         if transmit.segment.is_some_and(|size| size < transmit.data.len()) {
             let limited = |left: u64| if left == u64::MAX { Some(left) } else { left.checked_sub(1) };
-            if knobs.batches_left.fetch_update(SeqCst, SeqCst, limited).is_err() {
+            if knobs.batches_left.try_update(SeqCst, SeqCst, limited).is_err() {
                 knobs.no_batches.store(true, SeqCst);
                 return self.refuse(ErrorKind::Unsupported);
             }

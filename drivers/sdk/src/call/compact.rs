@@ -1,9 +1,12 @@
 //! Requests and answers in [postcard](https://postcard.jamesmunns.com/wire-format): a fraction of the bytes of JSON, for two ends that
 //! have the same types.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use net_shell::log::{unreadable, unwritable};
 use postcard::de_flavors::{Flavor, Slice};
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,27 +31,35 @@ fn stack() -> usize {
     std::ptr::from_ref(std::hint::black_box(&here)).addr()
 }
 
+/// Why there is no further byte.
+#[derive(Debug, thiserror::Error)]
+enum Stop {
+    #[error(transparent)]
+    End(#[from] UnexpectedEnd),
+    #[error(
+        "it is nested too deeply or has large arrays (reading may take {STACK} bytes of the stack): use JSON for it"
+    )]
+    Deep,
+}
+
 impl<'a> Flavor<'a> for Shallow<'a> {
     type Remainder = &'a [u8];
-    type Source = &'a [u8];
+    type PopError = Stop;
+    type FinalizeError = Infallible;
 
-    fn pop(&mut self) -> postcard::Result<u8> {
-        if self.top.abs_diff(stack()) > STACK {
-            Err(postcard::Error::WontImplement)
-        } else {
-            self.bytes.pop()
-        }
+    fn pop(&mut self) -> Result<u8, Stop> {
+        if self.top.abs_diff(stack()) > STACK { Err(Stop::Deep) } else { Ok(self.bytes.pop()?) }
     }
 
     fn size_hint(&self) -> Option<usize> {
         self.bytes.size_hint()
     }
 
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'a [u8]> {
-        self.bytes.try_take_n(count)
+    fn try_take_n(&mut self, count: usize) -> Result<&'a [u8], Stop> {
+        Ok(self.bytes.try_take_n(count)?)
     }
 
-    fn finalize(self) -> postcard::Result<&'a [u8]> {
+    fn finalize(self) -> Result<&'a [u8], Infallible> {
         self.bytes.finalize()
     }
 }
@@ -60,16 +71,13 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
         Ok((_, rest)) => {
             Err(format!("{} bytes are left over: the two ends have different types", rest.len()))
         }
-        Err(postcard::Error::WontImplement) => Err(format!(
-            "it is nested too deeply or has large arrays (reading may take {STACK} bytes of the stack), or its type needs \
-                 the names of fields: use JSON for it"
-        )),
-        Err(why) => Err(why.to_string()),
+        Err(DeserializerError::Decode(DecodeError::Pop(why @ Stop::Deep))) => Err(why.to_string()),
+        Err(why) => Err(unreadable(&why).into()),
     }
 }
 
 fn encode(value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, String> {
-    postcard::to_extend(value, Vec::new()).map_err(|why| why.to_string())
+    postcard::to_vec(value).map_err(|why| unwritable(&why).into())
 }
 
 fn call<A: DeserializeOwned>(to: Callee, service: &str, request: &(impl Serialize + ?Sized)) -> Call<A> {

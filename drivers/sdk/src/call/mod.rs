@@ -83,7 +83,8 @@ pub(crate) const CROSSED: Duration = Duration::from_secs(1);
 pub struct CallError {
     service: Box<str>,
     server: Option<EntityId>,
-    why: Cause,
+    /// Inline it would make each `Result` of a call 160 bytes, of which clippy warns in the programs that pass one on.
+    why: Box<Cause>,
 }
 
 /// What a [`CallError`] is about.
@@ -170,12 +171,12 @@ impl CallError {
     /// Of a call that was given up while it waited for this server.
     pub(crate) fn unanswered(service: &str, server: EntityId) -> Self {
         let why = Cause::Failed(Failure::TimedOut(Ran::Maybe));
-        Self { service: service.into(), server: Some(server), why }
+        Self { service: service.into(), server: Some(server), why: why.into() }
     }
 
     /// Of calls whose answers are of no use together.
     pub(crate) fn useless(service: &str, server: EntityId, why: String) -> Self {
-        Self { service: service.into(), server: Some(server), why: Cause::Answer(why) }
+        Self { service: service.into(), server: Some(server), why: Cause::Answer(why).into() }
     }
 
     /// The service's name.
@@ -412,7 +413,7 @@ impl<A> Call<A> {
     }
 
     fn error(&self, server: Option<EntityId>, why: Cause) -> CallError {
-        CallError { service: self.service.as_str().into(), server, why }
+        CallError { service: self.service.as_str().into(), server, why: why.into() }
     }
 
     /// Has `ask` ask the server, or one after the other until one begins: this node too, if it may. Who answered, and what.

@@ -57,7 +57,7 @@ impl Lines {
         let first = self.kept.partition_point(|line| line.number <= self.saved);
         let new: Vec<&Line> = self.kept.range(first..).collect();
         if let Some(oldest) = self.kept.front()
-            && let Ok(bytes) = postcard::to_allocvec(&new)
+            && let Ok(bytes) = postcard::to_vec(&new)
             && store.add_lines(id, (oldest.number, self.count), &bytes)
         {
             self.saved = self.count;

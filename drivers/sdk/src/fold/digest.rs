@@ -1,7 +1,8 @@
 //! A hash of a state, by which members compare theirs. That of its bytes would not do: each program has its own order in a `HashMap`.
 //! It finds accidents, and is no defence against a member that lies. `docs/protocol/fold.md` defines it.
 
-use postcard::Error;
+use std::fmt::Error;
+
 use serde::ser::{self, Serializer};
 use serde::{Deserialize, Serialize};
 

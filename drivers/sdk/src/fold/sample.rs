@@ -144,7 +144,7 @@ async fn reach(log: &Log, position: u64) -> Result<(), LogError> {
 
 /// It can take long, so it is done where that holds nobody up.
 async fn hash<T: Send + 'static>(
-    work: impl FnOnce() -> postcard::Result<T> + Send + 'static,
+    work: impl FnOnce() -> Result<T, fmt::Error> + Send + 'static,
 ) -> Result<T, LogError> {
     let unfit = || LogError::Value { position: 0, why: "the state cannot be encoded".into() };
     rt::blocking(work).await.ok().and_then(Result::ok).ok_or_else(unfit)

@@ -577,6 +577,7 @@ mod tests {
     #[test]
     fn who_gives_up_waiting_leaves_nothing_behind() {
         struct Task;
+        #[expect(clippy::manual_noop_waker, reason = "its clones are counted")]
         impl std::task::Wake for Task {
             fn wake(self: Arc<Self>) {}
         }

@@ -80,7 +80,7 @@ pub(super) async fn credit_wakes_who_waits_in_order(env: Env) {
         port.raise(64 * (i as u64 + 2));
         assert_eq!(task.recv().await, Ok(Ok(())));
     }
-    assert_eq!(collect(&port), [[b'0'], [1], [2], [3], [4], [5]], "in order of arrival");
+    assert_eq!(collect(&port), [*b"0", [1], [2], [3], [4], [5]], "in order of arrival");
 }
 
 pub(super) async fn a_dropped_send_queues_nothing(env: Env) {

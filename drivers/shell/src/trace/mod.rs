@@ -77,17 +77,14 @@ pub enum TraceError {
     Differs(#[from] Box<Difference>),
 }
 
-fn write<T: Serialize>(file: &mut impl Write, scratch: &mut Vec<u8>, value: &T) -> io::Result<()> {
-    let mut bytes = std::mem::take(scratch);
+fn write<T: Serialize>(file: &mut impl Write, bytes: &mut Vec<u8>, value: &T) -> io::Result<()> {
     bytes.clear();
     bytes.extend_from_slice(&[0; 4]);
-    let mut bytes = postcard::to_extend(value, bytes).map_err(io::Error::other)?;
+    postcard::to_extend(value, bytes).map_err(io::Error::other)?;
     let len = u32::try_from(bytes.len() - 4).ok().filter(|len| *len <= MAX_ENTRY);
     let len = len.ok_or_else(|| io::Error::other("an entry above the limit"))?;
     bytes[..4].copy_from_slice(&len.to_le_bytes());
-    file.write_all(&bytes)?;
-    *scratch = bytes;
-    Ok(())
+    file.write_all(bytes)
 }
 
 /// Answers of the policy within one step.

@@ -218,7 +218,7 @@ impl Hash {
 
     fn event(&mut self, event: &Event) {
         // What does not encode was not recorded either.
-        self.0.update(&postcard::to_allocvec(event).unwrap_or_default());
+        self.0.update(&postcard::to_vec(event).unwrap_or_default());
     }
 
     fn end(self) -> [u8; 32] {

@@ -147,7 +147,7 @@ fn a_local_address_that_is_gone_is_told_from_other_faults() {
         drop(a);
         let from = Some(gone.parse().unwrap());
         let before = any.caps();
-        let segment = Some(100).filter(|_| before.segments > 1);
+        let segment = (before.segments > 1).then_some(100);
         let t = Transmit { to: b.local_addr(), from, ecn: Ecn::NotEct, data: &[1; 300], segment };
         assert_eq!(any.try_send(&t).unwrap_err().kind(), std::io::ErrorKind::AddrNotAvailable, "{gone}");
         assert_eq!(any.caps(), before);

@@ -44,7 +44,7 @@ pub struct Page {
 /// The body that asks for the services behind this name; all names are behind the empty one.
 pub fn ask(after: &str) -> Vec<u8> {
     // Writing to memory does not fail.
-    postcard::to_allocvec(after).unwrap_or_default()
+    postcard::to_vec(after).unwrap_or_default()
 }
 
 /// The name of such a request. `None`: it is none.
@@ -53,7 +53,7 @@ pub(super) fn asked(body: &[u8]) -> Option<&str> {
 }
 
 pub(super) fn answer(page: &Page) -> Vec<u8> {
-    postcard::to_allocvec(page).unwrap_or_default()
+    postcard::to_vec(page).unwrap_or_default()
 }
 
 /// The answer. `None`: it is none, or longer than a page.

@@ -216,7 +216,7 @@ impl World {
             }
             ran.events += 1;
         }
-        ran.state = postcard::to_allocvec(&self.diary).expect("it can be encoded").into();
+        ran.state = postcard::to_vec(&self.diary).expect("it can be encoded").into();
         self.cell.handle_ran(self.now, ticket, ran);
     }
 

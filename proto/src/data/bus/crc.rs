@@ -33,12 +33,10 @@ const TABLES: [[u32; 256]; 8] = {
 pub fn crc32c(bytes: &[u8]) -> u32 {
     let byte = |word: u64, n: u32| (word >> (8 * n) & 0xff) as usize;
     let mut crc = !0u32;
-    let mut words = bytes.chunks_exact(8);
-    for word in &mut words {
-        let mut eight = [0; 8];
-        eight.copy_from_slice(word);
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
         // Eight tables take eight bytes in one step.
-        let word = u64::from_le_bytes(eight) ^ u64::from(crc);
+        let word = u64::from_le_bytes(*word) ^ u64::from(crc);
         crc = TABLES[7][byte(word, 0)]
             ^ TABLES[6][byte(word, 1)]
             ^ TABLES[5][byte(word, 2)]
@@ -48,7 +46,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
             ^ TABLES[1][byte(word, 6)]
             ^ TABLES[0][byte(word, 7)];
     }
-    for b in words.remainder() {
+    for b in rest {
         crc = crc >> 8 ^ TABLES[0][usize::from(crc as u8 ^ b)];
     }
     !crc

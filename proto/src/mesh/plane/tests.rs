@@ -563,8 +563,8 @@ fn who_shared_its_identity_is_heard_again_after_ten_minutes() {
     town.run(Duration::from_secs(60));
     town.end(copy, false);
     town.run(Duration::from_secs(11 * 60));
-    for at in 0..=8 {
-        let found = town.views[at].0.lock().unwrap().index.find(&crate::pred!(number == 5));
+    for (at, view) in town.views[..=8].iter().enumerate() {
+        let found = view.0.lock().unwrap().index.find(&crate::pred!(number == 5));
         assert_eq!(found.len(), 1, "node {at}");
     }
 }

@@ -724,7 +724,7 @@ fn a_host_with_a_plane_replays_and_a_flipped_byte_is_found() {
     let all: Vec<u64> = (0..300).collect();
     assert_eq!(pair.hosts[0].plane().back, all);
     // Only bytes reach the second life.
-    let bytes = postcard::to_allocvec(&pair.tape).unwrap();
+    let bytes = postcard::to_vec(&pair.tape).unwrap();
     let tape: Vec<(Instant, Step, u64, u64)> = postcard::from_bytes(&bytes).unwrap();
     let again = replayed(&tape).unwrap_or_else(|n| panic!("differs at step {n}: {:?}", tape[n].1));
     assert_eq!(again.plane().back, all);

@@ -127,8 +127,8 @@ fn who_left_after_a_long_silence_gives_its_place_back() {
     }
     net.run(Duration::from_secs(1));
     assert_eq!(ends(&net, 0), [DownReason::ClosedByPeer(0); 2]);
-    for n in 1..3 {
-        assert!(net.events[n].contains(&Event::Drained));
+    for events in &net.events[1..3] {
+        assert!(events.contains(&Event::Drained));
     }
     net.dial(3, 0, 9);
     net.run(Duration::from_secs(1));

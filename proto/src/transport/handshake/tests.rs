@@ -70,7 +70,7 @@ fn work(m: &mut Handshakes, now: Instant, traced: bool) {
     while let Some((ticket, job)) = m.poll_job() {
         let mut done = job.run();
         if traced {
-            done = postcard::from_bytes::<JobDone>(&postcard::to_allocvec(&done).unwrap()).unwrap();
+            done = postcard::from_bytes::<JobDone>(&postcard::to_vec(&done).unwrap()).unwrap();
         }
         m.handle_job(now, ticket, done);
     }

@@ -63,8 +63,8 @@ impl Way {
     /// All of it as bytes, for authenticators.
     pub fn bytes(&self) -> [u8; 4 * (MAX_RELAYS + 1)] {
         let mut bytes = [0; 4 * (MAX_RELAYS + 1)];
-        for (place, nick) in bytes.chunks_exact_mut(4).zip(self.nicks()) {
-            place.copy_from_slice(&nick.get().to_le_bytes());
+        for (place, nick) in bytes.as_chunks_mut().0.iter_mut().zip(self.nicks()) {
+            *place = nick.get().to_le_bytes();
         }
         bytes
     }

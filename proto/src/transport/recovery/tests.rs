@@ -408,10 +408,10 @@ proptest! {
             }
             prop_assert!(open.keys().all(|n| !acked.contains(n)));
             prop_assert_eq!(rig.r.unacked(), open.len());
-            for p in 0..2 {
+            for (p, path) in rig.paths.iter().enumerate() {
                 let count = open.values().filter(|(q, e)| *q == p && *e).count() as u64;
-                prop_assert_eq!(rig.paths[p].in_flight(), count * 1200);
-                prop_assert_eq!(rig.paths[p].eliciting_in_flight(), count);
+                prop_assert_eq!(path.in_flight(), count * 1200);
+                prop_assert_eq!(path.eliciting_in_flight(), count);
             }
         }
         let fates = &mut rig.fates;
@@ -506,7 +506,7 @@ fn acknowledgements_leave_after_ten_packets_five_ms_or_at_once_on_a_gap_or_ce() 
     let _ = t.insert(14, ms(3), true, Ecn::NotEct);
     let mut w = crate::codec::Writer::new(&mut buf);
     assert_eq!(t.write(ms(3), &mut w, usize::MAX), Some(14));
-    assert_eq!(Ack::decode_exact(w.written()).unwrap().ranges, [12..=14]);
+    assert_eq!(Ack::decode_exact(w.written()).unwrap().ranges, Vec::from_iter(Some(12..=14)));
 }
 
 #[test]

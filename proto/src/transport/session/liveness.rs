@@ -314,7 +314,7 @@ impl Session {
         {
             let seeks = seeks.max(self.retry_dial_at);
             // The end of a dial that is under way has this looked at again.
-            at = earlier(at, Some((seeks, Reason::Redial)).filter(|_| seeks > now));
+            at = earlier(at, (seeks > now).then_some((seeks, Reason::Redial)));
         }
         if let State::Dead { until } = self.state {
             at = earlier(at, Some((until, Reason::Redial)));

@@ -195,7 +195,7 @@ impl Book {
 
     /// Of a void that brings a grant to pass on: whom the root named in that, and how many statements it has.
     fn top(&self, said: &Statement) -> Option<(EntityId, u64)> {
-        let mut r = Some(Reader::new(&said.body)).filter(|_| self.stands_alone(said))?;
+        let mut r = self.stands_alone(said).then_some(Reader::new(&said.body))?;
         let count = r.varint("count of grants").ok()?;
         let (mut who, mut hops) = (said.issuer, 0);
         for depth in 1..=count {

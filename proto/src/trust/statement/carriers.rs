@@ -24,7 +24,7 @@ pub(crate) struct Carriers {
 impl Carriers {
     /// `None`: it is no void that somebody carries. Whoever checks a void checks the signatures in its body, too.
     pub(crate) fn of(mesh: &MeshId, said: &Statement) -> Option<Self> {
-        let mut r = Some(Reader::new(&said.body)).filter(|_| said.kind == VOID)?;
+        let mut r = (said.kind == VOID).then_some(Reader::new(&said.body))?;
         let count = r.varint("count of grants").ok().filter(|count| (1..=MAX_PARTS).contains(count))?;
         let mut top = Statement::decode(&mut r).ok()?;
         if top.body != Self::consent(&said.issuer) || top.key != said.slot().0 {

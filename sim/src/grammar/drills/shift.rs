@@ -182,7 +182,7 @@ impl Shift<'_> {
         }?;
         self.crew.patience = PATIENCE;
         self.crew.has(node, log);
-        self.crew.compute(Some(node).filter(|_| self.has_state).as_slice(), OLD)
+        self.crew.compute(self.has_state.then_some(node).as_slice(), OLD)
     }
 
     /// With its own files, with none, or with the backup of any member.

@@ -218,7 +218,7 @@ fn unsynced(disk: &Disk, stands_in: impl Fn(&str) -> bool) -> Option<String> {
 /// The fold of which a file has a snapshot, and how far that goes.
 fn snapshot_in(file: &str) -> Option<(&str, u64)> {
     let [_, fold, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
-    Some(fold).filter(|_| form.contains('-')).zip(u64::from_str_radix(through, 16).ok())
+    form.contains('-').then_some(fold).zip(u64::from_str_radix(through, 16).ok())
 }
 
 /// Whether a snapshot of this fold has the records before that position.

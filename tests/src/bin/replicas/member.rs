@@ -55,7 +55,7 @@ pub fn live(arguments: &[String]) -> ! {
 /// Appends one record after the other, and prints each with its position, and whether this member leads.
 async fn append(log: &ReplicatedLog, member: usize) {
     let (life, me) = (rt::unix().as_nanos(), identity(member).id());
-    for number in 0u64.. {
+    for number in 0u64..=u64::MAX {
         let text = format!("{member}-{life:x}.{number}");
         let position = log.append(&text).expect("it is taken").await.expect("it is committed");
         println!("{position} {text} {}", log.status().leader == Some(me));

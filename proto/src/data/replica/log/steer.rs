@@ -633,7 +633,7 @@ impl Replicated {
     /// A member that is to vote and cannot, and who is to in its place. One at a time: while a chosen one has no vote yet, only that is
     /// replaced, if it has gone, or become unfit or [unable](Self::can_keep). Else it is one that steps aside.
     fn relief(&self, now: Instant, replica: &Replica) -> Option<(EntityId, EntityId)> {
-        let members = Some(replica.members()).filter(|_| replica.is_leader() && replica.may_change())?;
+        let members = (replica.is_leader() && replica.may_change()).then_some(replica.members())?;
         let heard = |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node));
         let aimed = |votes: bool| members.aim.iter().filter(move |it| it.1 == votes).map(|(node, _)| *node);
         let old = match members.policy.chosen {

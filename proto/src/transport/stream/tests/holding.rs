@@ -191,7 +191,7 @@ fn a_stream_that_was_read_holds_no_memory() {
         // The first packet comes last.
         pair.ends[0].send(*id, chunk(1, 800 << 10)).unwrap();
         while pair.packet(0, 1_200) {}
-        let mut packets: Vec<_> = pair.wire.drain(..).collect();
+        let mut packets = core::mem::take(&mut pair.wire);
         packets.rotate_left(1);
         pair.wire = packets;
         for index in 0..pair.wire.len() {

@@ -262,10 +262,9 @@ fn storm(seed: u64) {
         pair.check();
         pair.step();
         if with_looks && rounds % 20 == 0 {
-            for end in 0..2 {
-                let short = pair.ends[end].is_starving();
-                pair.ends[end]
-                    .call_back(if short { Demand::Others } else { Demand::None }, true)
+            for end in &mut pair.ends {
+                let short = end.is_starving();
+                end.call_back(if short { Demand::Others } else { Demand::None }, true)
                     .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
             }
         }
