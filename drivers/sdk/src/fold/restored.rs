@@ -93,7 +93,20 @@ pub(super) async fn renewed<F: Fold>(log: &Log, shelf: &Shelf, held: Snapshot) -
         return Ok(held);
     }
     rt::timeout(PATIENCE, shelf.group.call_roll()).await.unwrap_or(Ok(()))?;
-    if let Some(newer) = in_time::<F>(log, shelf, shelf.load_newer(F::NAME, through, Gone::Damaged)).await
+    let newer = match shelf.group.newer_elsewhere(F::NAME) {
+        // As for a damaged record: it has a state to go on from, and so is less in need than a fold that is late.
+        Some(_) => {
+            in_time::<F>(
+                log,
+                shelf,
+                shelf.load_newer(F::NAME, (through..through + 1, Gone::Damaged), version),
+            )
+            .await
+        }
+        // It may have come just now.
+        None => shelf.load(F::NAME, None).await,
+    };
+    if let Some(newer) = newer
         && is_successor::<F>(&newer, version).await
     {
         return Ok(newer);
@@ -110,7 +123,7 @@ async fn in_time<F: Fold>(
     let mut load = pin!(load);
     loop {
         let before = log.inner().reached();
-        let is_over = || before >= log.inner().reached().min(shelf.group.furthest_elsewhere(F::NAME));
+        let is_over = || before >= log.inner().reached().min(shelf.group.furthest_elsewhere(F::NAME, 0));
         match rt::timeout(SEARCH, &mut load).await {
             Ok(found) => return found,
             Err(_) if is_over() || net_proto::planted!(AheadIsNone) => return None,

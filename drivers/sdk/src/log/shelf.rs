@@ -12,7 +12,7 @@ use net_proto::exchange::BlobId;
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::identity::EntityId;
 use net_proto::log::Gone;
-use net_proto::replica::{Note, Opening, Standing, Status, Step};
+use net_proto::replica::{Note, Opening, Saved, Standing, Status, Step};
 use net_shell::log::{Group, LogError};
 use net_shell::storage::state::StateError;
 
@@ -46,9 +46,8 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
-    /// The same for a fold that has got one of an older program: not the one that is held while another member has a greater rank. It waits for
-    /// a majority of the voters, not for all.
-    Newer(String, (Range<u64>, Gone), Sender<Snapshot>),
+    /// The same for a fold that has got one of this version, and wants that of a later program. It waits for a majority of the voters, not for all.
+    Newer(String, (Range<u64>, Gone), u8, Sender<Snapshot>),
     /// It has this version, and cannot read the snapshot of a greater one. The channel gets something if another member says yes to
     /// [`Ask::Gives`]; else it is closed.
     Older(String, u8, Sender<()>),
@@ -151,8 +150,16 @@ pub(crate) struct Wish {
     pub are_damaged: bool,
     /// What the state that asks lacks already.
     pub lost: Losses,
+    pub outdated: Option<Outdated>,
     /// To close it says [`Made::No`].
     pub answer: Sender<Made>,
+}
+
+/// The snapshot that a member holds, if it wants one of a later program. Only one of a greater rank that goes as far takes its place.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Outdated {
+    pub through: u64,
+    pub rank: u8,
 }
 
 /// What becomes of a [`Wish`].
@@ -178,8 +185,13 @@ impl Wish {
     }
 
     /// How far the snapshot has to go.
-    pub const fn through(&self) -> u64 {
-        self.positions.end.saturating_sub(1)
+    pub fn through(&self) -> u64 {
+        self.positions.end.saturating_sub(1).max(self.outdated.map_or(0, |it| it.through))
+    }
+
+    /// Whether this one will do.
+    pub fn is_granted_by(&self, held: &Saved) -> bool {
+        held.covers() >= self.through() && self.outdated.is_none_or(|it| it.rank < held.rank())
     }
 }
 
@@ -522,13 +534,20 @@ impl Shelf {
     }
 
     /// See [`Wish`].
-    pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses, are_damaged: bool) -> Made {
+    pub async fn make(
+        &self,
+        name: &str,
+        positions: Range<u64>,
+        lost: Losses,
+        are_damaged: bool,
+        outdated: Option<Outdated>,
+    ) -> Made {
         // A no does not wait for the disk.
         if !self.is_open(name) && !net_proto::planted!(BystanderAsked) {
             return Made::No;
         }
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Make(Wish { name: name.into(), positions, are_damaged, lost, answer }));
+        self.ask(Ask::Make(Wish { name: name.into(), positions, are_damaged, lost, outdated, answer }));
         answered.recv().await.unwrap_or(Made::No)
     }
 
@@ -540,7 +559,7 @@ impl Shelf {
             return true;
         }
         let is_short = || self.losses(name).exceeds(&Losses::default(), gone + 1);
-        self.make(name, 1..gone + 1, Losses::default(), false).await == Made::Yes || is_short()
+        self.make(name, 1..gone + 1, Losses::default(), false, None).await == Made::Yes || is_short()
     }
 
     /// Whether this copy and a majority of the voters could compute the fold from their disks.
@@ -577,10 +596,10 @@ impl Shelf {
         answered.recv().await.ok()
     }
 
-    /// See [`Ask::Newer`]. If none goes `through` this position, one is ordered as for a record that is gone for this reason.
-    pub async fn load_newer(&self, name: &str, through: u64, why: Gone) -> Option<Snapshot> {
+    /// See [`Ask::Newer`]. Waits while it is made, and fetched.
+    pub async fn load_newer(&self, name: &str, lacks: (Range<u64>, Gone), version: u8) -> Option<Snapshot> {
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Newer(name.into(), (through..through + 1, why), answer));
+        self.ask(Ask::Newer(name.into(), lacks, version, answer));
         answered.recv().await.ok()
     }
 }

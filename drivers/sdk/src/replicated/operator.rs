@@ -21,7 +21,7 @@ use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Made};
+use crate::log::shelf::{Ask, Made, Outdated};
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -45,7 +45,13 @@ pub(super) enum Order {
     Members(Vec<EntityId>),
     Recover,
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those; and whether they are damaged.
-    Snapshot(String, Range<u64>, Losses, bool),
+    Snapshot(
+        String,
+        Range<u64>,
+        Losses,
+        bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")] Option<Outdated>,
+    ),
     Version(Question),
     /// A snapshot of this fold in this version, as soon as no greater one runs.
     Older(String, u8),
@@ -151,8 +157,9 @@ impl RemoteLog {
         positions: &Range<u64>,
         lost: &Losses,
         are_damaged: bool,
+        outdated: Option<Outdated>,
     ) -> Call<Status> {
-        self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone(), are_damaged))
+        self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone(), are_damaged, outdated))
     }
 
     /// As [`ReplicatedLog::compare`] at that node. Give it a minute more for each member that may lag.
@@ -352,8 +359,8 @@ async fn obey(log: ReplicatedLog, by: EntityId, order: Order) -> Result<Answer, 
                 return Err(Refused::new("this node passes on no state of that version"));
             }
         }
-        Order::Snapshot(fold, positions, lost, are_damaged) => {
-            match shelf.make(&fold, positions, lost, are_damaged).await {
+        Order::Snapshot(fold, positions, lost, are_damaged, outdated) => {
+            match shelf.make(&fold, positions, lost, are_damaged, outdated).await {
                 Made::Yes => {}
                 Made::NotNow => {
                     let why = "this node lags, or its disk has refused the snapshot: ask again";

@@ -15,7 +15,7 @@ use net_shell::log::Group;
 use super::RemoteLog;
 use crate::call::Cause;
 use crate::log::losses::Losses;
-use crate::log::shelf::Shelf;
+use crate::log::shelf::{Outdated, Shelf};
 use crate::{Mesh, rt};
 
 /// So long a member that is heard has to make a snapshot, and to become able to.
@@ -47,6 +47,8 @@ pub(super) struct Patience {
     pub repeats: bool,
     /// Whether the records are damaged. Of two members that wait for each other, that decides who goes on.
     pub are_damaged: bool,
+    /// With one, no voter is waited for that is away: it is no likelier to run a later program than those that are there.
+    pub outdated: Option<Outdated>,
 }
 
 type Deadlines = BTreeMap<EntityId, rt::Instant>;
@@ -183,9 +185,20 @@ async fn round(
     let asked = others.map(|MemberStatus { node, votes, .. }| {
         let deadline = patience.map(|_| deadlines.get(&node).copied().unwrap_or_else(|| rt::now() + MAKING));
         let (repeats, are_damaged) = patience.map_or((false, false), |it| (it.repeats, it.are_damaged));
-        let mut order =
-            Order { mesh, group, member: node, wished, are_damaged, lost, deadline, repeats, is_slow: false };
-        async move { (order.give(votes).await, order) }
+        let outdated = patience.and_then(|it| it.outdated);
+        let mut order = Order {
+            mesh,
+            group,
+            member: node,
+            wished,
+            are_damaged,
+            outdated,
+            lost,
+            deadline,
+            repeats,
+            is_slow: false,
+        };
+        async move { (order.give(votes && outdated.is_none()).await, order) }
     });
     let mut answers = Vec::new();
     for (answer, Order { member, deadline, is_slow, .. }) in join_all(Vec::from_iter(asked)).await {
@@ -226,6 +239,7 @@ struct Order<'a> {
     member: EntityId,
     wished: (&'a str, &'a Range<u64>),
     are_damaged: bool,
+    outdated: Option<Outdated>,
     lost: &'a Losses,
     /// Until then it is waited for,
     deadline: Option<rt::Instant>,
@@ -236,7 +250,7 @@ struct Order<'a> {
 }
 
 impl Order<'_> {
-    async fn give(&mut self, votes: bool) -> Answer {
+    async fn give(&mut self, is_needed: bool) -> Answer {
         let (group, member, mut is_back) = (self.group, self.member, false);
         loop {
             let was_heard = is_heard(&group.status(), member);
@@ -248,7 +262,7 @@ impl Order<'_> {
             let is_awaited = was_heard && self.has_time() && !net_proto::planted!(BlipMeansNo);
             if !is_awaited || !returns(group, member).await {
                 self.is_slow = net_proto::planted!(AbsenceCounts);
-                return if votes { Answer::Later } else { Answer::No };
+                return if is_needed { Answer::Later } else { Answer::No };
             }
             self.deadline = self.deadline.map(|deadline| deadline + rt::now().since(since));
             is_back = true;
@@ -288,12 +302,14 @@ impl Order<'_> {
         let ((fold, positions), now) = (self.wished, rt::now());
         let time = self.deadline.map_or(MAKING, |deadline| deadline.max(now + SOON).since(now));
         let log = self.mesh.connect(self.member).await.map_err(|_| None)?.log(&self.group.name());
-        log.make_snapshot(fold, positions, self.lost, self.are_damaged).within(time).await.map(drop).map_err(
-            |why| match why.cause() {
+        log.make_snapshot(fold, positions, self.lost, self.are_damaged, self.outdated)
+            .within(time)
+            .await
+            .map(drop)
+            .map_err(|why| match why.cause() {
                 Cause::Refused(status, _) => Some(*status),
                 _ => None,
-            },
-        )
+            })
     }
 }
 

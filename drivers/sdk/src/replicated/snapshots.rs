@@ -365,13 +365,9 @@ impl Keeper {
         self.notes.entry(saved.name.clone()).or_default();
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
-        let is_left = |wish: &Wish| wish.name == saved.name && wish.through() > saved.covers();
+        let is_left = |wish: &Wish| wish.name == saved.name && !wish.is_granted_by(&saved);
         let is_wished = self.shelf.wishes().iter().any(is_left);
-        // The first snapshot of an update may be on its way, and end before this one: then it replaces nothing.
-        let is_outdated = saved.covers() > 0
-            && self.shelf.makes(&saved.name)
-            && self.shelf.programs().version(&saved.name) > Some(saved.rank());
-        self.shelf.call_for(&saved.name, is_wished || is_outdated && !net_proto::planted!(UpdateOvertaken));
+        self.shelf.call_for(&saved.name, is_wished);
         let list = list.map(Arc::new);
         self.lists.insert(saved.name.clone(), list.clone().unwrap_or_default());
         let giving = list.map(|list| {
@@ -456,7 +452,9 @@ impl Keeper {
                 match self.store.keep(&saved).await {
                     Ok(()) => {
                         self.parts.remove(&saved.name);
+                        let name = saved.name.clone();
                         self.replace(saved, list).await;
+                        self.outdo(&name).await;
                     }
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be kept now");
@@ -502,7 +500,9 @@ impl Keeper {
             Ask::Align(end) => Box::pin(self.align(end)).await,
             Ask::Flush(done) => drop(done),
             Ask::Load(name, lacks, answer) => self.loads.push(Load::new(name, lacks, answer)),
-            Ask::Newer(name, lacks, answer) => self.loads.push(Load::newer(name, lacks, answer)),
+            Ask::Newer(name, lacks, version, answer) => {
+                self.loads.push(Load::newer(name, lacks, version, answer))
+            }
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
                 self.yield_to(&wish);
                 let name = wish.name.clone();
@@ -623,7 +623,7 @@ impl Keeper {
         self.shelf.wishes().retain(|wish| {
             let waits = |load: &Load| load.name == wish.name && load.refuses(wish);
             let answer = match self.held(&wish.name) {
-                Some(held) if held.covers() >= wish.through() => Made::Yes,
+                Some(held) if wish.is_granted_by(held) => Made::Yes,
                 _ if !wish.is_met(&self.shelf.losses(&wish.name)) || self.loads.iter().any(waits) => Made::No,
                 _ if wish.through() <= reached => return true,
                 _ if is_waiting || net_proto::planted!(LagMeansNo) => Made::No,
@@ -632,6 +632,17 @@ impl Keeper {
             _ = wish.answer.try_send(answer);
             false
         });
+    }
+
+    /// Has a fold make a snapshot if the one that was fetched is of an older program. Its first one may be on its way, and end before that.
+    async fn outdo(&mut self, name: &str) {
+        let version = self.shelf.programs().version(name);
+        if self.shelf.makes(name)
+            && !net_proto::planted!(UpdateOvertaken)
+            && self.origin(name).await.is_some_and(|held| Some(held.version) < version)
+        {
+            self.shelf.call_for(name, true);
+        }
     }
 
     /// Has a fold make a snapshot if one is still wished.

@@ -459,11 +459,12 @@ impl Group {
         newer.max_by_key(|saved| (saved.rank(), saved.through)).cloned()
     }
 
-    /// How far the furthest snapshot of this fold goes that a connected member holds, and that would replace this copy's; 0 without one.
-    pub fn furthest_elsewhere(&self, fold: &str) -> u64 {
+    /// How far the furthest snapshot of this fold goes that a connected member holds, that would replace this copy's, and has this rank
+    /// at least; 0 without one.
+    pub fn furthest_elsewhere(&self, fold: &str, rank: u8) -> u64 {
         let state = lock(&self.0.state);
         let better = state.desk.iter().flat_map(|desk| &desk.better).filter(|saved| saved.name == fold);
-        better.map(Saved::covers).max().unwrap_or(0)
+        better.filter(|saved| saved.rank() >= rank).map(Saved::covers).max().unwrap_or(0)
     }
 
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.

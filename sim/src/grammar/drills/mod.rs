@@ -424,6 +424,10 @@ const ALL: &[(&str, Drill)] = &[
     ("the outcome of a change is forgotten before its caller looks", database::forgotten),
     ("a subscriber waits at a member that goes on from a snapshot", readers::leapt),
     ("a copy could trim behind the first of two new snapshots", remains::uneven),
+    ("a learner has missed two updates of a log at rest", stale::at_rest),
+    ("an update is overtaken after one was taken back", stale::overtaken_again),
+    ("the updated member opens its state a second late", stale::opened_late),
+    ("all are updated at once without a migrate", stale::all_anew),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -211,3 +211,89 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
     }
     crew.agree(&[2], &[])
 }
+
+/// As [`unreadable`], for a learner, and no record comes meanwhile: the snapshots of all versions end at the same position.
+pub(super) fn at_rest(crew: &mut Crew) -> Outcome {
+    let programs = crew.case(ROWS);
+    begin(crew, &[2, 3], programs[0])?;
+    crew.elects(1)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.compute(&[SPARE], programs[0])?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.account(SPARE)?;
+    crew.closes(SPARE)?;
+    for program in &programs[1..] {
+        update(crew, &[2, 3], *program)?;
+        crew.world.run_for(WATCH)?;
+    }
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.compute(&[SPARE], programs[2])?;
+    crew.agree(&[2, 3, SPARE], &[])
+}
+
+/// As [`overtaken`], at the second attempt: the first was taken back, so the old program has a rank that is not below the new version.
+pub(super) fn overtaken_again(crew: &mut Crew) -> Outcome {
+    crew.patience *= 5;
+    crew.found(8_000_000)?;
+    crew.elects(3)?;
+    crew.compute(&[1, 2], OLD)?;
+    megabytes(crew, 1, 14)?;
+    crew.world.run_for(WATCH)?;
+    update(crew, &[1], NEW)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    update(crew, &[1], OLD)?;
+    crew.world.run_for(25 * WATCH)?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.latest(1)?;
+    crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(100)));
+    crew.compute(&[1], NEW)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.account(2)?;
+    crew.rests(2)?;
+    crew.world.run_for(ms(100))?;
+    crew.closes(2)?;
+    crew.world.run_for(5 * WATCH)?;
+    crew.folder(1, STATE).mend(0);
+    crew.open(&[2])?;
+    crew.compute(&[2], NEW)?;
+    crew.agree(&[2], &[])
+}
+
+/// As [`early_choice`] at rest. Member 1 has crashed, and opens its state a second after member 2 has asked.
+pub(super) fn opened_late(crew: &mut Crew) -> Outcome {
+    begin(crew, &[1, 2], OLD)?;
+    crew.elects(3)?;
+    crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(300)));
+    update(crew, &[1], NEW)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.account(2)?;
+    crew.closes(2)?;
+    crew.folder(1, STATE).mend(0);
+    crew.world.run_for(5 * WATCH)?;
+    crew.kills(1);
+    crew.open(&[1])?;
+    crew.open(&[2])?;
+    let call = crew.begins(2, tally::open(crew.log(2), NEW));
+    crew.world.run_for(ms(1_000))?;
+    crew.compute(&[1], NEW)?;
+    let state = crew.succeeds("state: it opens", &call)?;
+    crew.states.insert(2, state);
+    crew.agree(&[1, 2], &[])
+}
+
+/// All get an update without a `migrate` at once, and their copies begin at different records.
+pub(super) fn all_anew(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.closes(2)?;
+    crew.open_as(&[2], &|log| log.keep(5 * KEEP))?;
+    crew.compute(&VOTERS, LENIENT)?;
+    (0..4).try_for_each(|_| crew.floods(1))?;
+    VOTERS.into_iter().try_for_each(|node| crew.rests(node))?;
+    crew.world.run_for(WATCH)?;
+    crew.compute(&VOTERS, ANEW)?;
+    let (one, other) = (crew.account(1)?.0, crew.account(2)?.0);
+    crew.equal("state: late ones are equal", one, other)
+}

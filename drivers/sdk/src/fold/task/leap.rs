@@ -38,7 +38,7 @@ impl<F: Fold> Task<F> {
                 let number = shelf.group.status().log;
                 let mut found = load::<F>(log, shelf, (positions.clone(), why), own).await;
                 if let Err(Some(label)) = found {
-                    found = further(log, shelf, label, why, own).await;
+                    found = another(log, shelf, label, (positions.clone(), why), own).await;
                 }
                 let (mut in_vain, mut pause) = (0, PAUSES.0);
                 while in_vain < IN_VAIN
@@ -137,22 +137,28 @@ async fn load<F: Fold>(
     read(log, snapshot, own).await
 }
 
-/// One that goes further than this, which is of no use. Nothing renews the snapshots of a log that keeps everything, so it may be of a
-/// program long gone, or of a state that is short. Or this copy has not yet fetched that of an update.
-async fn further<F: Fold>(
+/// Another one than this, which is of no use. Nothing renews the snapshots of a log that keeps everything, so it may be of a program long gone,
+/// or of a state that is short. Or this copy has not yet fetched that of an update.
+async fn another<F: Fold>(
     log: &Log,
     shelf: &Shelf,
-    useless: Label,
-    why: Gone,
+    mut useless: Label,
+    lacks: (Range<u64>, Gone),
     own: Option<&Progress>,
 ) -> Found<F> {
-    let next = useless.through + 1;
-    let snapshot = match why {
-        Gone::Damaged => shelf.load(F::NAME, Some((next..next + 1, why))).await,
-        _ if useless.version >= F::VERSION || net_proto::planted!(StaleFinal) => None,
-        _ => shelf.load_newer(F::NAME, next, why).await,
-    };
-    read(log, snapshot.ok_or(Some(useless))?, own).await
+    if lacks.1 == Gone::Damaged {
+        let next = useless.through + 1;
+        let further = shelf.load(F::NAME, Some((next..next + 1, Gone::Damaged))).await;
+        return read(log, further.ok_or(Some(useless))?, own).await;
+    }
+    while useless.version < F::VERSION && !net_proto::planted!(StaleFinal) {
+        let newer = shelf.load_newer(F::NAME, lacks.clone(), useless.version).await;
+        match read(log, newer.ok_or(Some(useless))?, own).await {
+            Err(Some(label)) if label.version > useless.version => useless = label,
+            found => return found,
+        }
+    }
+    Err(Some(useless))
 }
 
 async fn read<F: Fold>(log: &Log, snapshot: Snapshot, own: Option<&Progress>) -> Found<F> {

@@ -11,7 +11,7 @@ use net_proto::replica::Status;
 use net_shell::storage::state::StateError;
 
 use super::{Keeper, News, Rescue};
-use crate::log::shelf::Wish;
+use crate::log::shelf::{Outdated, Wish};
 use crate::rt;
 
 /// So long after a copy is opened its learners have said what they hold, if they are there: lanes are tried at least every 6.4 s.
@@ -24,16 +24,16 @@ pub(super) struct Load {
     answer: Sender<Snapshot>,
     rescue: Option<Rescue>,
     /// See [`Ask::Newer`](super::Ask::Newer).
-    is_for_newer: bool,
+    above: Option<u8>,
 }
 
 impl Load {
     pub const fn new(name: String, lacks: Option<(Range<u64>, Gone)>, answer: Sender<Snapshot>) -> Self {
-        Self { name, lacks, answer, rescue: None, is_for_newer: false }
+        Self { name, lacks, answer, rescue: None, above: None }
     }
 
-    pub fn newer(name: String, lacks: (Range<u64>, Gone), answer: Sender<Snapshot>) -> Self {
-        Self { is_for_newer: true, ..Self::new(name, Some(lacks), answer) }
+    pub fn newer(name: String, lacks: (Range<u64>, Gone), version: u8, answer: Sender<Snapshot>) -> Self {
+        Self { above: Some(version), ..Self::new(name, Some(lacks), answer) }
     }
 
     /// How far behind the fold is, if it has come after its copy has trimmed: as it is new, or was forgotten meanwhile.
@@ -85,9 +85,11 @@ impl Keeper {
         for mut load in mem::take(&mut self.loads) {
             let (name, lacks) =
                 (load.name.clone(), load.lacks.as_ref().map(|(positions, _)| positions.end - 1));
+            let outdated = self.outdated(&load).await;
             let (had, mut waits) = (self.held(&name).cloned(), false);
-            let is_stale = load.is_for_newer && self.group.newer_elsewhere(&name).is_some();
-            if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1) && !is_stale) {
+            if let Some(saved) =
+                had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1) && outdated.is_none())
+            {
                 match self.store.load(&saved).await {
                     Ok(Some((snapshot, _))) => {
                         _ = load.answer.try_send(snapshot);
@@ -103,13 +105,22 @@ impl Keeper {
                 self.say();
             }
             if !load.answer.is_closed()
-                && (waits || self.may_come(&load, lacks).await || self.may_be_made(&mut load))
+                && (waits
+                    || self.may_come(&name, lacks, outdated).await
+                    || self.may_be_made(&mut load, outdated))
             {
                 self.loads.push(load);
             }
         }
         self.grant();
         result
+    }
+
+    /// The snapshot that is held, if this load is for that of a later program.
+    async fn outdated(&mut self, load: &Load) -> Option<Outdated> {
+        let version = load.above?;
+        self.origin(&load.name).await.filter(|held| held.version <= version)?;
+        self.held(&load.name).map(|held| Outdated { through: held.through, rank: held.rank() })
     }
 
     /// Asks for a snapshot of each fold of which this copy has none that reaches its records.
@@ -125,11 +136,10 @@ impl Keeper {
     }
 
     /// Whether another member may still make a snapshot with the records that a fold lacks. The first call asks for it.
-    fn may_be_made(&self, load: &mut Load) -> bool {
+    fn may_be_made(&self, load: &mut Load, outdated: Option<Outdated>) -> bool {
         let (name, Status { members, folds, committed, .. }) = (load.name.as_str(), self.group.status());
         let is_open = self.group.is_open_elsewhere(name);
-        // Then voters that are away are waited for.
-        let is_known = members.len() > 1 && folds.contains(&load.name) && !load.is_for_newer;
+        let is_known = members.len() > 1 && folds.contains(&load.name);
         // Events need no records from before their name.
         let is_needed = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
         let takes_any = load.lateness().is_some();
@@ -139,10 +149,10 @@ impl Keeper {
         let mut patience = self.patience.clone();
         patience.repeats = exists || net_proto::planted!(FutureAwaited);
         patience.are_damaged = matches!(load.lacks, Some((_, Gone::Damaged)));
+        patience.outdated = outdated;
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
             Some((positions, why))
-                if why == Gone::Damaged && (is_open && !load.is_for_newer || is_known)
-                    || is_needed && is_known =>
+                if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>
             {
                 let (fold, tells) = (load.name.clone(), self.tells.clone());
                 let in_vain = move || _ = tells.try_send(News::InVain(fold));
@@ -161,11 +171,11 @@ impl Keeper {
 
     /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
     /// without them, and its state would replace theirs.
-    async fn may_come(&mut self, load: &Load, lacks: Option<u64>) -> bool {
-        let name = load.name.as_str();
+    async fn may_come(&mut self, name: &str, lacks: Option<u64>, outdated: Option<Outdated>) -> bool {
+        let rank = outdated.map_or(0, |it| it.rank.saturating_add(1));
         // The copy may not have heard yet what is lacking here.
         let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
-        let offered = || offers.keys().filter(|saved| saved.name == name);
+        let offered = || offers.keys().filter(|saved| saved.name == name && saved.rank() >= rank);
         let newest = self.group.standing(name).newest().max(self.notes.get(name).copied());
         let is_used = newest.is_some_and(|note| !note.is_forgotten());
         // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
@@ -179,14 +189,14 @@ impl Keeper {
                     .iter()
                     .any(|member| !member.votes && member.node != self.mesh.id())
         };
-        let is_sure = if is_used && !load.is_for_newer {
+        let is_sure = if is_used && outdated.is_none() {
             heard == voters && !awaits_learner()
         } else {
             2 * heard > voters
         };
         // One that is ahead is offered when the copy has caught up with it.
         let is_held =
-            |lacks| self.group.furthest_elsewhere(name) >= lacks && !net_proto::planted!(AheadIsNone);
+            |lacks| self.group.furthest_elsewhere(name, rank) >= lacks && !net_proto::planted!(AheadIsNone);
         offered().any(|saved| saved.covers() >= lacks.unwrap_or(1))
             || lacks.is_some_and(|lacks| is_held(lacks) || !is_sure)
     }
@@ -200,7 +210,14 @@ mod tests {
     fn waits_for(own: Range<u64>, positions: Range<u64>) -> bool {
         let load = Load::new("count".into(), Some((own, Gone::Expired)), async_channel::bounded(1).0);
         let (lost, answer) = (Losses::default(), async_channel::bounded(1).0);
-        load.refuses(&Wish { name: "count".into(), positions, are_damaged: false, lost, answer })
+        load.refuses(&Wish {
+            name: "count".into(),
+            positions,
+            are_damaged: false,
+            lost,
+            outdated: None,
+            answer,
+        })
     }
 
     #[test]
