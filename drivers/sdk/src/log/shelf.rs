@@ -46,7 +46,7 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
-    /// The same for a fold that has got one of this version, and wants that of a later program. It waits for a majority of the voters, not for all.
+    /// The same for a fold that has got one of this version, and wants that of another program. It waits for a majority of the voters, not for all.
     Newer(String, (Range<u64>, Gone), u8, Sender<Snapshot>),
     /// It has this version, and cannot read the snapshot of a greater one. The channel gets something if another member says yes to
     /// [`Ask::Gives`]; else it is closed.
@@ -160,6 +160,7 @@ pub(crate) struct Wish {
 pub(crate) struct Outdated {
     pub through: u64,
     pub rank: u8,
+    pub version: u8,
 }
 
 /// What becomes of a [`Wish`].
@@ -176,7 +177,9 @@ pub(crate) enum Made {
 impl Wish {
     /// Whether a state that has `lost` these records has some of those that are wished, and would cost the other member none that it has.
     pub fn is_met(&self, lost: &Losses) -> bool {
-        self.takes_any() || !lost.covers(&self.positions) && !lost.exceeds(&self.lost, self.positions.start)
+        // Then some state is likely to have all.
+        let before = if self.outdated.is_some() { self.through() + 1 } else { self.positions.start };
+        self.takes_any() || !lost.covers(&self.positions) && !lost.exceeds(&self.lost, before)
     }
 
     /// Whether who asks does without these records, too.

@@ -29,7 +29,7 @@ use super::store::{Listed, Store, list_of};
 use super::versions::{Inquiry, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
-use crate::log::shelf::{Ask, GRACE, Made, Shelf, Unnoted, Wish};
+use crate::log::shelf::{Ask, GRACE, Made, Outdated, Shelf, Unnoted, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
 use loads::Load;
@@ -622,8 +622,11 @@ impl Keeper {
         let is_waiting = matches!(self.group.status().stall(), Some(Stall::Starved | Stall::Joining));
         self.shelf.wishes().retain(|wish| {
             let waits = |load: &Load| load.name == wish.name && load.refuses(wish);
+            // Its snapshot would be of no use, and might overtake one that is.
+            let is_as_old = |it: Outdated| self.shelf.programs().version(&wish.name) <= Some(it.version);
             let answer = match self.held(&wish.name) {
                 Some(held) if wish.is_granted_by(held) => Made::Yes,
+                _ if wish.outdated.is_some_and(is_as_old) => Made::No,
                 _ if !wish.is_met(&self.shelf.losses(&wish.name)) || self.loads.iter().any(waits) => Made::No,
                 _ if wish.through() <= reached => return true,
                 _ if is_waiting || net_proto::planted!(LagMeansNo) => Made::No,

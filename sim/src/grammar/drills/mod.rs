@@ -428,6 +428,9 @@ const ALL: &[(&str, Drill)] = &[
     ("an update is overtaken after one was taken back", stale::overtaken_again),
     ("the updated member opens its state a second late", stale::opened_late),
     ("all are updated at once without a migrate", stale::all_anew),
+    ("an old member hears an order for the snapshot of an update", stale::old_bystander),
+    ("a member is back with the snapshot of an update that was taken back", stale::taken_back),
+    ("an update without a `migrate` finds a whole state and a short one", stale::whole_and_short),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -2,9 +2,9 @@
 
 use net_sdk::fold::FoldError;
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::gaps::megabytes;
-use super::tally::{self, ANEW, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, THIRD};
+use super::tally::{self, ANEW, Kind, LENIENT, NARROW, NEW, NEW_LENIENT, OLD, PATCHED, THIRD};
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -22,6 +22,10 @@ fn update(crew: &mut Crew, nodes: &[u32], program: u8) -> Outcome {
 /// The log has trimmed, and keeps so much that a member misses no record in a short absence. Its snapshots take a moment to fetch.
 fn begin(crew: &mut Crew, computing: &[u32], program: u8) -> Outcome {
     crew.found(8_000_000)?;
+    fill(crew, computing, program)
+}
+
+fn fill(crew: &mut Crew, computing: &[u32], program: u8) -> Outcome {
     crew.compute(computing, program)?;
     (0..3).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
     megabytes(crew, 1, 14)?;
@@ -296,4 +300,79 @@ pub(super) fn all_anew(crew: &mut Crew) -> Outcome {
     crew.compute(&VOTERS, ANEW)?;
     let (one, other) = (crew.account(1)?.0, crew.account(2)?.0);
     crew.equal("state: late ones are equal", one, other)
+}
+
+/// As [`early_choice`], while records come. Member 3 is old, too, and would be quicker with a snapshot than the updated one.
+pub(super) fn old_bystander(crew: &mut Crew) -> Outcome {
+    crew.found(8_000_000)?;
+    crew.elects(3)?;
+    fill(crew, &VOTERS, OLD)?;
+    crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(300)));
+    update(crew, &[1], NEW)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.cuts(1, true);
+    [2, 3].into_iter().try_for_each(|node| crew.account(node).map(drop))?;
+    crew.rests(3)?;
+    crew.closes(2)?;
+    crew.folder(1, STATE).mend(0);
+    crew.compute(&[3], OLD)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.open(&[2])?;
+    crew.world.run_for(ms(3_000))?;
+    crew.cuts(1, false);
+    crew.world.run_for(ms(15_000))?;
+    crew.closes(2)?;
+    crew.open(&[2])?;
+    crew.folder(1, RECORDS).worsen(0, &DiskFault::Slow(ms(100)));
+    (0..3).try_for_each(|_| crew.appends(3, Kind::Plain, 0).map(drop))?;
+    let call = crew.begins(2, tally::open(crew.log(2), NEW));
+    (0..40).try_for_each(|_| crew.appends(3, Kind::Plain, 0).map(drop))?;
+    let state = crew.succeeds("state: it opens", &call)?;
+    crew.states.insert(2, state);
+    crew.folder(1, RECORDS).mend(0);
+    crew.agree(&[2], &[])
+}
+
+/// It gets version 3, which reads only the snapshots of version 1. The others hold one, which may take long to fetch.
+pub(super) fn taken_back(crew: &mut Crew) -> Outcome {
+    begin(crew, &[1, 2], PATCHED)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    update(crew, &[1], NEW)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(SPARE)?;
+    update(crew, &[1], PATCHED)?;
+    megabytes(crew, 1, 3)?;
+    crew.world.run_for(25 * WATCH)?;
+    let slow = ms(crew.case([0, 800]));
+    crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Slow(slow));
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.compute(&[SPARE], NARROW)?;
+    crew.folder(SPARE, SNAPSHOTS).mend(0);
+    crew.agree(&[SPARE], &[])
+}
+
+/// Two archives have computed the new state, of which one began late, and is quicker with its snapshot.
+pub(super) fn whole_and_short(crew: &mut Crew) -> Outcome {
+    let keeps_all = |crew: &mut Crew, node: u32| {
+        crew.closes(node)?;
+        crew.open_as(&[node], &|log| log.keep(ALL))
+    };
+    crew.found(KEEP)?;
+    keeps_all(crew, 1)?;
+    crew.compute(&[2, 3], LENIENT)?;
+    crew.trim(&[2, 3])?;
+    keeps_all(crew, 2)?;
+    crew.compute(&[2], LENIENT)?;
+    (0..2).try_for_each(|_| crew.trim(&[3]))?;
+    crew.rests(2)?;
+    crew.closes(3)?;
+    crew.open(&[3])?;
+    [2, 1].into_iter().try_for_each(|node| crew.compute(&[node], ANEW))?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(50)));
+    crew.compute(&[3], ANEW)?;
+    crew.folder(1, SNAPSHOTS).mend(0);
+    crew.agree(&[3], &[])
 }

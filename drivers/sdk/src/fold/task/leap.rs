@@ -154,7 +154,7 @@ async fn another<F: Fold>(
     while useless.version < F::VERSION && !net_proto::planted!(StaleFinal) {
         let newer = shelf.load_newer(F::NAME, lacks.clone(), useless.version).await;
         match read(log, newer.ok_or(Some(useless))?, own).await {
-            Err(Some(label)) if label.version > useless.version => useless = label,
+            Err(Some(label)) => useless = label,
             found => return found,
         }
     }

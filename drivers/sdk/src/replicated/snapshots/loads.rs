@@ -24,16 +24,18 @@ pub(super) struct Load {
     answer: Sender<Snapshot>,
     rescue: Option<Rescue>,
     /// See [`Ask::Newer`](super::Ask::Newer).
-    above: Option<u8>,
+    useless: Option<u8>,
+    /// Where the one of that version ended which was held at first.
+    first: Option<u64>,
 }
 
 impl Load {
     pub const fn new(name: String, lacks: Option<(Range<u64>, Gone)>, answer: Sender<Snapshot>) -> Self {
-        Self { name, lacks, answer, rescue: None, above: None }
+        Self { name, lacks, answer, rescue: None, useless: None, first: None }
     }
 
     pub fn newer(name: String, lacks: (Range<u64>, Gone), version: u8, answer: Sender<Snapshot>) -> Self {
-        Self { above: Some(version), ..Self::new(name, Some(lacks), answer) }
+        Self { useless: Some(version), ..Self::new(name, Some(lacks), answer) }
     }
 
     /// How far behind the fold is, if it has come after its copy has trimmed: as it is new, or was forgotten meanwhile.
@@ -106,7 +108,7 @@ impl Keeper {
             }
             if !load.answer.is_closed()
                 && (waits
-                    || self.may_come(&name, lacks, outdated).await
+                    || self.may_come(&mut load, lacks, outdated).await
                     || self.may_be_made(&mut load, outdated))
             {
                 self.loads.push(load);
@@ -116,11 +118,11 @@ impl Keeper {
         result
     }
 
-    /// The snapshot that is held, if this load is for that of a later program.
+    /// The snapshot that is held, if this load is for that of another program.
     async fn outdated(&mut self, load: &Load) -> Option<Outdated> {
-        let version = load.above?;
-        self.origin(&load.name).await.filter(|held| held.version <= version)?;
-        self.held(&load.name).map(|held| Outdated { through: held.through, rank: held.rank() })
+        let version = load.useless?;
+        self.origin(&load.name).await.filter(|held| held.version == version)?;
+        self.held(&load.name).map(|held| Outdated { through: held.through, rank: held.rank(), version })
     }
 
     /// Asks for a snapshot of each fold of which this copy has none that reaches its records.
@@ -171,8 +173,11 @@ impl Keeper {
 
     /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
     /// without them, and its state would replace theirs.
-    async fn may_come(&mut self, name: &str, lacks: Option<u64>, outdated: Option<Outdated>) -> bool {
-        let rank = outdated.map_or(0, |it| it.rank.saturating_add(1));
+    async fn may_come(&mut self, load: &mut Load, lacks: Option<u64>, outdated: Option<Outdated>) -> bool {
+        // One of the same rank is of another version if an update was taken back. If the first was not, more would come for ever.
+        let is_renewed = |it: &Outdated| *load.first.get_or_insert(it.through) != it.through;
+        let (rank, name) =
+            (outdated.filter(is_renewed).map_or(0, |it| it.rank.saturating_add(1)), load.name.as_str());
         // The copy may not have heard yet what is lacking here.
         let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
         let offered = || offers.keys().filter(|saved| saved.name == name && saved.rank() >= rank);
