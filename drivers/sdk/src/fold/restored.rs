@@ -87,31 +87,35 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
 
 /// The snapshot of a later program that other members hold in the place of this one, or else this one: its copy may have been away since
 /// before their update.
-pub(super) async fn renewed<F: Fold>(log: &Log, shelf: &Shelf, held: Snapshot) -> Result<Snapshot, LogError> {
-    let Label { through, version } = Label::of(&held);
-    if version >= F::VERSION || net_proto::planted!(StaleWeighed) {
-        return Ok(held);
+pub(super) async fn renewed<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    mut best: Snapshot,
+) -> Result<Snapshot, LogError> {
+    let mut held = Label::of(&best);
+    if held.version >= F::VERSION || net_proto::planted!(StaleWeighed) {
+        return Ok(best);
     }
     rt::timeout(PATIENCE, shelf.group.call_roll()).await.unwrap_or(Ok(()))?;
-    let newer = match shelf.group.newer_elsewhere(F::NAME) {
-        // As for a damaged record: it has a state to go on from, and so is less in need than a fold that is late.
-        Some(_) => {
-            in_time::<F>(
-                log,
-                shelf,
-                shelf.load_newer(F::NAME, (through..through + 1, Gone::Damaged), version),
-            )
-            .await
+    // That of a version in between may come first.
+    let mut is_elsewhere = true;
+    while is_elsewhere && held.version < F::VERSION {
+        is_elsewhere = shelf.group.newer_elsewhere(F::NAME).is_some();
+        let next = if is_elsewhere {
+            // As for a damaged record: it has a state to go on from, and so is less in need than a fold that is late.
+            let lacks = (held.through..held.through + 1, Gone::Damaged);
+            in_time::<F>(log, shelf, shelf.load_newer(F::NAME, lacks, held.version)).await
+        } else {
+            // It may have come just now.
+            shelf.load(F::NAME, None).await
+        };
+        let Some(next) = next else { break };
+        held = Label::of(&next);
+        if is_successor::<F>(&next, Label::of(&best).version).await {
+            best = next;
         }
-        // It may have come just now.
-        None => shelf.load(F::NAME, None).await,
-    };
-    if let Some(newer) = newer
-        && is_successor::<F>(&newer, version).await
-    {
-        return Ok(newer);
     }
-    Ok(held)
+    Ok(best)
 }
 
 /// The snapshot, unless it takes too long. No time counts in which the copy gets on towards one that is ahead of it.

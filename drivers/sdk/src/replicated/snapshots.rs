@@ -642,7 +642,7 @@ impl Keeper {
         let version = self.shelf.programs().version(name);
         if self.shelf.makes(name)
             && !net_proto::planted!(UpdateOvertaken)
-            && self.origin(name).await.is_some_and(|held| Some(held.version) < version)
+            && self.origin(name).await.is_none_or(|held| Some(held.version) < version)
         {
             self.shelf.call_for(name, true);
         }
@@ -657,16 +657,23 @@ impl Keeper {
 
     /// Which program made the snapshot that is held. `None`: there is none, or it cannot be read.
     async fn origin(&mut self, name: &str) -> Option<&Origin> {
-        let saved = self.held(name).filter(|it| matches!(it.form, Form::Blob { .. }))?.clone();
+        self.read_origin(name).await.ok()?
+    }
+
+    /// The same, with an error if the disk does not give it now.
+    async fn read_origin(&mut self, name: &str) -> Result<Option<&Origin>, StateError> {
+        let Some(saved) = self.held(name).filter(|it| matches!(it.form, Form::Blob { .. })).cloned() else {
+            return Ok(None);
+        };
         if !self.origins.contains_key(name) {
-            let Some((snapshot, _)) = self.store.load(&saved).await.ok()? else {
+            let Some((snapshot, _)) = self.store.load(&saved).await? else {
                 self.lose(saved).await;
                 self.say();
-                return None;
+                return Ok(None);
             };
             self.origins.insert(name.into(), Origin::of(&snapshot));
         }
-        self.origins.get(name)
+        Ok(self.origins.get(name))
     }
 
     /// The [rank](super::versions) for a snapshot of this node's fold. `None`: it is not passed on.

@@ -431,6 +431,8 @@ const ALL: &[(&str, Drill)] = &[
     ("an old member hears an order for the snapshot of an update", stale::old_bystander),
     ("a member is back with the snapshot of an update that was taken back", stale::taken_back),
     ("an update without a `migrate` finds a whole state and a short one", stale::whole_and_short),
+    ("an updated member first gets a snapshot that it cannot read", stale::in_between),
+    ("reads of snapshots fail while an updated member waits for one", stale::failing_reads),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

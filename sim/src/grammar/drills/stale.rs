@@ -376,3 +376,48 @@ pub(super) fn whole_and_short(crew: &mut Crew) -> Outcome {
     crew.folder(1, SNAPSHOTS).mend(0);
     crew.agree(&[3], &[])
 }
+
+/// Member 2 has skipped a record, and misses two updates. The learner has gone between them.
+fn misses_two(crew: &mut Crew) -> Outcome {
+    crew.found(8_000_000)?;
+    crew.elects(3)?;
+    crew.compute(&[1], PATCHED)?;
+    fill(crew, &[2], OLD)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.account(2)?;
+    crew.closes(2)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    update(crew, &[1], NEW)?;
+    crew.world.run_for(WATCH)?;
+    crew.closes(SPARE)?;
+    megabytes(crew, 1, 5)?;
+    update(crew, &[1], THIRD)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, RECORDS).worsen(0, &DiskFault::Slow(ms(20)));
+    Ok(())
+}
+
+/// The snapshot of the learner comes first, as that of the others is ahead of its copy.
+pub(super) fn in_between(crew: &mut Crew) -> Outcome {
+    misses_two(crew)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.folder(SPARE, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(300)));
+    crew.open(&[2])?;
+    crew.compute(&[2], NARROW)?;
+    crew.agree(&[2], &[])
+}
+
+/// One that fails does not say that the snapshot on its disk is another one by now. They end well before its 12 s do.
+pub(super) fn failing_reads(crew: &mut Crew) -> Outcome {
+    misses_two(crew)?;
+    crew.open(&[2])?;
+    crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Errors(150_000));
+    let call = crew.begins(2, tally::open(crew.log(2), THIRD));
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, SNAPSHOTS).mend(0);
+    let state = crew.succeeds("state: it opens", &call)?;
+    crew.states.insert(2, state);
+    crew.agree(&[2], &[])
+}

@@ -128,13 +128,8 @@ async fn load<F: Fold>(
     lacks: (Range<u64>, Gone),
     own: Option<&Progress>,
 ) -> Found<F> {
-    let are_trimmed = lacks.1 == Gone::Expired;
-    let mut snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
-    // A later one may lack a damaged record.
-    if are_trimmed && restored::may_lack::<F>(&snapshot) {
-        snapshot = restored::renewed::<F>(log, shelf, snapshot).await.map_err(|_| None)?;
-    }
-    read(log, snapshot, own).await
+    let why = lacks.1;
+    read(log, shelf, shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?, why, own).await
 }
 
 /// Another one than this, which is of no use. Nothing renews the snapshots of a log that keeps everything, so it may be of a program long gone,
@@ -149,11 +144,11 @@ async fn another<F: Fold>(
     if lacks.1 == Gone::Damaged {
         let next = useless.through + 1;
         let further = shelf.load(F::NAME, Some((next..next + 1, Gone::Damaged))).await;
-        return read(log, further.ok_or(Some(useless))?, own).await;
+        return read(log, shelf, further.ok_or(Some(useless))?, lacks.1, own).await;
     }
     while useless.version < F::VERSION && !net_proto::planted!(StaleFinal) {
         let newer = shelf.load_newer(F::NAME, lacks.clone(), useless.version).await;
-        match read(log, newer.ok_or(Some(useless))?, own).await {
+        match read(log, shelf, newer.ok_or(Some(useless))?, lacks.1, own).await {
             Err(Some(label)) => useless = label,
             found => return found,
         }
@@ -161,7 +156,17 @@ async fn another<F: Fold>(
     Err(Some(useless))
 }
 
-async fn read<F: Fold>(log: &Log, snapshot: Snapshot, own: Option<&Progress>) -> Found<F> {
+async fn read<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    mut snapshot: Snapshot,
+    why: Gone,
+    own: Option<&Progress>,
+) -> Found<F> {
+    // A later one may lack a damaged record.
+    if why == Gone::Expired && restored::may_lack::<F>(&snapshot) {
+        snapshot = restored::renewed::<F>(log, shelf, snapshot).await.map_err(|_| None)?;
+    }
     let label = Some(Label::of(&snapshot));
     if let Some(own) = own
         && restored::costs::<F>(log, own, &snapshot.progress, restored::SEARCH).await == Ok(Answer::Yes)

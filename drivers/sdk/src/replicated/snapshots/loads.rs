@@ -87,7 +87,14 @@ impl Keeper {
         for mut load in mem::take(&mut self.loads) {
             let (name, lacks) =
                 (load.name.clone(), load.lacks.as_ref().map(|(positions, _)| positions.end - 1));
-            let outdated = self.outdated(&load).await;
+            let outdated = match self.outdated(&load).await {
+                Ok(outdated) => outdated,
+                Err(why) => {
+                    result = Err(why);
+                    self.loads.extend((!load.answer.is_closed()).then_some(load));
+                    continue;
+                }
+            };
             let (had, mut waits) = (self.held(&name).cloned(), false);
             if let Some(saved) =
                 had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1) && outdated.is_none())
@@ -119,10 +126,11 @@ impl Keeper {
     }
 
     /// The snapshot that is held, if this load is for that of another program.
-    async fn outdated(&mut self, load: &Load) -> Option<Outdated> {
-        let version = load.useless?;
-        self.origin(&load.name).await.filter(|held| held.version == version)?;
-        self.held(&load.name).map(|held| Outdated { through: held.through, rank: held.rank(), version })
+    async fn outdated(&mut self, load: &Load) -> Result<Option<Outdated>, StateError> {
+        let Some(version) = load.useless else { return Ok(None) };
+        let is_outdated = self.read_origin(&load.name).await?.is_some_and(|held| held.version == version);
+        let held = self.held(&load.name).filter(|_| is_outdated);
+        Ok(held.map(|held| Outdated { through: held.through, rank: held.rank(), version }))
     }
 
     /// Asks for a snapshot of each fold of which this copy has none that reaches its records.
