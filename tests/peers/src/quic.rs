@@ -39,6 +39,7 @@ fn transport() -> Arc<TransportConfig> {
 }
 
 /// One cipher, the one that Net chooses where the processor has AES.
+#[expect(deprecated, reason = "Net has ring, too, and no post-quantum key exchange either")]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites = vec![TLS13_AES_256_GCM_SHA384];
