@@ -178,7 +178,8 @@ impl Wish {
     /// Whether a state that has `lost` these records has some of those that are wished, and would cost the other member none that it has.
     pub fn is_met(&self, lost: &Losses) -> bool {
         // Then some state is likely to have all.
-        let before = if self.outdated.is_some() { self.through() + 1 } else { self.positions.start };
+        let before =
+            if self.outdated.is_some() { self.through().saturating_add(1) } else { self.positions.start };
         self.takes_any() || !lost.covers(&self.positions) && !lost.exceeds(&self.lost, before)
     }
 

@@ -234,6 +234,14 @@ mod tests {
     }
 
     #[test]
+    fn an_order_may_name_any_position() {
+        let outdated = Some(Outdated { through: u64::MAX, rank: u8::MAX, version: 1 });
+        let (lost, answer) = (Losses::default(), async_channel::bounded(1).0);
+        let wish = Wish { name: "count".into(), positions: 1..9, are_damaged: false, lost, outdated, answer };
+        assert!(wish.is_met(&Losses::default()) && !wish.is_met(&Losses::only(20..21)));
+    }
+
+    #[test]
     fn of_two_late_folds_the_one_goes_on_that_lacks_fewer_records() {
         for (fewer, more) in [(1..20, 1..30), (1_000..1_030, 1..1_020), (10..20, 20..30)] {
             assert!(!waits_for(fewer.clone(), more.clone()) && waits_for(more, fewer));
