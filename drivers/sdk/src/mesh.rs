@@ -75,7 +75,7 @@ pub(crate) struct Inner {
     /// The names whose copies were to be restored or recovered, and have not been opened since. Their folders may be backups.
     pub(crate) unrestored: Mutex<BTreeSet<String>>,
     /// Answers operators about them, once there is one.
-    pub(crate) operated: OnceLock<[Served; 2]>,
+    pub(crate) operated: OnceLock<[Served; 3]>,
     /// Answers those who found one, if this node has a directory.
     pub(crate) witness: OnceLock<Served>,
     /// Who has asked it.

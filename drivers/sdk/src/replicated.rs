@@ -14,6 +14,7 @@ mod compare;
 mod keeping;
 mod rescue;
 mod snapshots;
+mod states;
 mod store;
 mod versions;
 pub(crate) mod witness;

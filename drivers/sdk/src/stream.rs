@@ -61,6 +61,11 @@ impl Stream {
         Peer::new(self.held.inner.clone(), self.held.shared.peer.clone())
     }
 
+    /// The longest message that the other end takes, in bytes.
+    pub(crate) fn max_message(&self) -> usize {
+        self.held.shared.tx.max_message() as usize
+    }
+
     /// What the stream promises.
     pub fn mode(&self) -> Mode {
         self.held.shared.mode

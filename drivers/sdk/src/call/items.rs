@@ -85,6 +85,11 @@ impl<T> Items<T> {
         self.stream.send(item).await
     }
 
+    /// The largest item that the other side takes, in bytes.
+    pub(crate) fn max_item(&self) -> usize {
+        self.stream.max_message()
+    }
+
     /// Waits for an item; `None`: the caller has no more. Dropping the future loses none.
     ///
     /// [`Error::Reset`]: the caller gave up before he had sent all. A handler that sends rarely learns so that nobody listens.

@@ -38,7 +38,7 @@ impl<F: Fold, R: Clone + PartialEq> Each<F, R> {
     ///
     /// Fails once the fold has ended and its last answer was given; before that only if the log is closed or cannot be read, or if the reader
     /// is too far behind: [`FoldError::Gap`] if the log has removed the next record, [`FoldError::Forgotten`] if it is no longer known that the
-    /// fold skipped one at which `apply` panics. After those two, watch anew.
+    /// fold skipped one at which `apply` panics. And with [`FoldError::Healed`] if the state has got records that it lacked. After those three, watch anew.
     pub async fn next(&mut self) -> Result<R, FoldError> {
         loop {
             for _ in 0..BATCH {

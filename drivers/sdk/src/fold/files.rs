@@ -200,7 +200,6 @@ pub(super) async fn load<F: Fold>(
     let labels = found.iter().flatten().map(Label::of).collect();
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
         restored::take_over::<F>(&mut found, log).await?;
-        restored::make_up::<F>(&mut found, log).await;
         // The log may have grown meanwhile, and that snapshot with it.
         last = log.inner().reached();
         restored::pass_over::<F>(&mut found, log).await?;

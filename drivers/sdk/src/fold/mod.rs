@@ -200,7 +200,8 @@ pub enum FoldError {
         /// and that of this program.
         own: u8,
     },
-    /// The record is durable, but not in the state, and never will be.
+    /// The record is durable, but not in the state. If it was [lost](Skipped::is_lost) or [unreadable](Skipped::is_unreadable), the state may
+    /// get it later.
     #[error("record {position} was skipped: {why}")]
     Skipped {
         /// Its position.
@@ -216,6 +217,9 @@ pub enum FoldError {
         /// Its position.
         position: u64,
     },
+    /// The state that a watch of [each](Watch::each) answer has copied lacks records which the fold has got from another member since.
+    #[error("the state has got records from another member that it lacked: watch anew")]
+    Healed,
     /// A change of a [`NetDb`](crate::db::NetDb) is durable, but the state has ended before it came to that.
     #[error(
         "the change is in the log at {position}, so do not repeat it; open the database again to see what came of it: {why}"
@@ -307,9 +311,12 @@ impl FoldError {
 }
 
 /// A state, and how far it goes.
+#[derive(Clone)]
 struct Held<F> {
     state: F,
     progress: Progress,
+    /// How often it has healed. That changes it though it goes no further.
+    healings: u32,
     /// The code that applies records panicked in the middle.
     is_spoilt: bool,
 }
@@ -320,6 +327,8 @@ type Lock<F> = Arc<RwLock<Held<F>>>;
 struct News<F> {
     /// What readers get; `None` while it is computed.
     now: Option<Lock<F>>,
+    /// It is short, and has not yet looked whether another member has those records.
+    may_heal: bool,
     /// Why nothing more will come.
     end: Option<FoldError>,
     /// Closed and replaced whenever something happens.
@@ -383,6 +392,17 @@ impl<F> Shared<F> {
         self.after(0).await
     }
 
+    /// Waits until a state that is short has looked for a better one.
+    async fn has_looked(&self) {
+        loop {
+            let (_, end, told) = self.look();
+            if end.is_some() || !self.news().may_heal {
+                return;
+            }
+            _ = told.recv().await;
+        }
+    }
+
     /// Changes the news, and wakes all who wait for some.
     fn tell(&self, change: impl FnOnce(&mut News<F>)) {
         let old = {
@@ -422,6 +442,7 @@ impl Log {
     /// that this copy has not seen committed, not even for this node's own: go [through](Folded::through) the latest position for those.
     /// If this copy, or half of the voters, have removed records and hold no snapshot with them, it waits up to 30 s until they do, and else warns:
     /// [`Status::fragile_folds`](crate::log::Status::fragile_folds) shows when a majority has one.
+    /// A state that has done without lost or unreadable records takes them from a member that has them. This waits up to 12 s for its first attempt.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         let fold = self.fold_alone().await?;
         self.keep_for(&fold).await?;
@@ -437,6 +458,9 @@ impl Log {
                 return Err(FoldError::TooMany { name: F::NAME });
             }
             shelf.secure(F::NAME).await;
+            if !net_proto::planted!(OpenedShort) {
+                _ = rt::timeout(restored::SEARCH, fold.handle.shared.has_looked()).await;
+            }
         }
         fold.read().await.map(drop)
     }
@@ -449,7 +473,7 @@ impl Log {
         let (life, wanted) = async_channel::bounded(1);
         let (alive, running) = async_channel::bounded(1);
         let (tells, told) = async_channel::bounded(1);
-        let news = Mutex::new(News { now: None, end: None, tells, told });
+        let news = Mutex::new(News { now: None, may_heal: false, end: None, tells, told });
         let shared =
             Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default(), hashing: ().into() });
         let state = sample::deposit(shared.clone());
@@ -715,8 +739,8 @@ pub struct Watch<F: Fold, R> {
     /// As long as this gives the same number, the query gives the same answer.
     turn: Turn<F>,
     query: Query<F, R>,
-    /// What it gave when the query was asked last.
-    asked: Option<u64>,
+    /// What it gave when the query was asked last, and how often the state had healed.
+    asked: Option<(u64, u32)>,
     last: Option<R>,
 }
 
@@ -751,7 +775,8 @@ impl<F: Fold, R: Clone + PartialEq> Watch<F, R> {
 
     /// What this state answers, if that differs from the answer before.
     fn ask(&mut self, held: &Held<F>) -> Option<R> {
-        let turn = Some((self.turn)(held));
+        let turn =
+            Some(((self.turn)(held), if net_proto::planted!(HealedUnwatched) { 0 } else { held.healings }));
         if held.is_spoilt || self.asked == turn {
             return None;
         }

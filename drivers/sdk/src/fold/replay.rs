@@ -27,9 +27,7 @@ impl<F: Fold> Replay<F> {
     /// From the state as it is now.
     pub async fn begin(shared: Arc<Shared<F>>) -> Result<Self, FoldError> {
         let held = shared.after(0).await?.held;
-        let copy =
-            move || Held { state: held.state.clone(), progress: held.progress.clone(), is_spoilt: false };
-        let own = rt::blocking(copy).await.map_err(|rt::Gone| LogError::Closed)?;
+        let own = rt::blocking(move || Held::clone(&held)).await.map_err(|rt::Gone| LogError::Closed)?;
         let tail = shared.log.tail(Start::At(own.progress.through() + 1));
         Ok(Self { shared, known: own.progress.clone(), own, tail, end: None })
     }
@@ -39,7 +37,7 @@ impl<F: Fold> Replay<F> {
         self.check()?;
         let through = self.own.progress.through();
         if self.known.through() <= through {
-            self.known = beyond(&self.shared, through).await?;
+            self.known = beyond(&self.shared, through, self.own.healings).await?;
         }
         // The fold may have gone on through records that no reader sees, and not have had the next one yet.
         let (log, known) = (&self.shared.log, self.known.through().min(limit));
@@ -81,12 +79,15 @@ impl<F: Fold> Replay<F> {
     }
 }
 
-/// How far the fold goes, once that is beyond this position. Cancel safe.
-async fn beyond<F: Fold>(shared: &Shared<F>, position: u64) -> Result<Progress, FoldError> {
+/// How far the fold goes, once that is beyond this position; unless it has had more than these `healings`. Cancel safe.
+async fn beyond<F: Fold>(shared: &Shared<F>, position: u64, healings: u32) -> Result<Progress, FoldError> {
     loop {
         let (now, end, told) = shared.look();
         if let Some(now) = now {
             let held = now.read_arc().await;
+            if held.healings != healings && !net_proto::planted!(HealedUnwatched) {
+                return Err(FoldError::Healed);
+            }
             if held.progress.through() > position {
                 return Ok(held.progress.clone());
             }

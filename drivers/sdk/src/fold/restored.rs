@@ -11,7 +11,6 @@ use net_proto::fold::{Answer, Lack, Progress, Skipped, Snapshot};
 
 use super::record::decode;
 use super::{Fold, Old, revive};
-use crate::log::losses::Losses;
 use crate::log::shelf::Shelf;
 use crate::log::{Entry, Gone, Log, LogError, Start};
 use crate::rt;
@@ -197,34 +196,6 @@ async fn catches_up(log: &Log, shelf: &Shelf, through: u64) -> Result<bool, LogE
         }
         rt::timeout(SEARCH, shelf.group.until_reached(through)).await.unwrap_or(Ok(()))?;
     }
-}
-
-/// As [`take_over`], for snapshots of a state that has gone on without lost records: if the one that members pass on has some of those, and going on
-/// from it costs no other.
-pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) {
-    let own = found.iter().flatten().map(|it| &it.progress).max_by_key(|it| it.through());
-    let own = own.filter(|own| own.skipped().any(Skipped::is_lost));
-    let (Some(shelf), Some(own)) = (log.shelf(), own) else { return };
-    let Ok(Some(theirs)) = rt::timeout(PATIENCE, shelf.load(F::NAME, None)).await else { return };
-    let Snapshot { progress, state, .. } = &theirs;
-    let lost = Losses::of(progress);
-    if !Losses::of(own).exceeds(&lost, progress.next()) {
-        return;
-    }
-    let is_better = Old(state).version() == F::VERSION
-        && progress.through() <= log.inner().reached()
-        && costs::<F>(log, own, progress, PATIENCE).await == Ok(Answer::No);
-    if !is_better {
-        return tracing::warn!(
-            fold = F::NAME,
-            "the snapshot of another member has records that this state lacks, but is not taken, as it may lack others: `skipped()` names them"
-        );
-    }
-    tracing::info!(
-        fold = F::NAME,
-        "the state goes on from a snapshot of another member, which has records that it lacked"
-    );
-    *found = [Some(Snapshot { log: log.inner().number(), ..theirs }), None];
 }
 
 /// Waits until damaged records among these have not come from other members for so long.

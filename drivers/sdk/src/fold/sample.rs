@@ -6,12 +6,14 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
+use net_proto::fold::Snapshot;
 use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
 use super::replay::{BATCH, Replay};
 use super::task::give_way;
-use super::{Fold, FoldError, Shared};
+use super::{Fold, FoldError, Shared, files};
+use crate::log::shelf::Part;
 use crate::log::{Follower, Log, LogError};
 use crate::rt;
 
@@ -60,6 +62,9 @@ pub(crate) trait Source: Send + Sync {
     /// The state at this position, or a later one. Waits for that.
     fn sample(&self, from: u64) -> BoxFuture<'_, Result<Sample, FoldError>>;
 
+    /// That part of a snapshot of the state as it is now, for the log with this number. `None`: there is none yet, or it cannot be encoded.
+    fn snapshot(&self, part: Part, log: u64) -> BoxFuture<'_, Option<Snapshot>>;
+
     /// Waits until there is a state, or will be none.
     fn computed(&self) -> BoxFuture<'_, ()>;
 
@@ -96,6 +101,18 @@ impl<F: Fold> Source for Shared<F> {
             let through = state.through().max(from);
             let digest = hash(move || Digest::of(&*state)).await?;
             Ok(Sample { through, version: F::VERSION, digest })
+        })
+    }
+
+    fn snapshot(&self, part: Part, log: u64) -> BoxFuture<'_, Option<Snapshot>> {
+        Box::pin(async move {
+            let held = Some(self.look().0?.read_arc().await).filter(|held| !held.is_spoilt)?;
+            match part {
+                Part::Head => {
+                    Some(Snapshot { log, progress: held.progress.clone(), state: vec![F::VERSION] })
+                }
+                Part::All => files::encode(held, log).await.ok(),
+            }
         })
     }
 

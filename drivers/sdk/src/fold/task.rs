@@ -1,5 +1,6 @@
 //! The task that follows a log and applies its records.
 
+mod heal;
 mod leap;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,14 +17,15 @@ use std::time::Duration;
 use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockWriteGuardArc};
 use futures_util::FutureExt;
-use net_proto::fold::{Pace, Progress, Skipped, Slots};
+use net_proto::fold::{Pace, Progress, Skipped, Slots, Snapshot};
 use net_shell::runtime::Runtime;
 
 use super::record::decode;
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
 use crate::log::shelf::{Ask, InUse, Shelf, Shortage};
-use crate::log::{Entry, Gone, LogError, Start, Tail};
+use crate::log::{Entry, Gone, LogError, Record, Start, Tail};
 use crate::rt;
+use heal::Healing;
 
 /// Records that are taken from the log for each [turn](Task::turns).
 const BATCH: usize = 256;
@@ -39,6 +41,8 @@ const TRIES: u32 = 60;
 const AGAIN: Duration = Duration::from_millis(500);
 /// The pause after a snapshot that the disk did not take: at first, and at most. It doubles, as no record is applied while one is encoded.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
+/// How the reason begins for which a record is skipped after that.
+const PANICKED: &str = "the code that applies it panicked: ";
 
 /// Why the state is not followed any further.
 enum Stop {
@@ -57,6 +61,8 @@ struct Saving {
     /// Whether there is room for one more. Else the other file goes.
     fits: bool,
     through: u64,
+    /// Whether the state has been given up for another one since.
+    is_abandoned: bool,
     written: rt::Task<Result<Durable, FoldError>>,
 }
 
@@ -64,6 +70,8 @@ struct Saving {
 struct Durable {
     /// False: the one for other members was not taken.
     is_offered: bool,
+    /// That is so as the state may heal from the one that they pass on.
+    is_surpassed: bool,
     /// Whether the other file has it, too, if that was tried.
     is_in_both: Option<bool>,
 }
@@ -119,8 +127,9 @@ pub(super) struct Task<F: Fold> {
     is_updated: bool,
     /// The newest snapshot of another version that it has come across. If it does not go on from that, it cannot read it.
     foreign: Option<super::restored::Label>,
-    /// Its other file may have the state of an update that was taken back. The next attempt must not go on from that.
+    /// Its files may have the state of an update that was taken back, or one from before it has healed. It must not go on from those again.
     has_abandoned: bool,
+    healing: Healing<F>,
     /// It was told that the state lacks records which could not be read.
     has_warned: bool,
     now: Lock<F>,
@@ -158,7 +167,7 @@ impl<F: Fold> Task<F> {
         running: Sender<()>,
     ) -> Self {
         let folder = shared.log.path().map(|log| files::beside(log, F::NAME));
-        let kept = state(F::default(), Progress::default());
+        let kept = state(F::default(), Progress::default(), 0);
         Self {
             in_use: shared.log.shelf().map(|shelf| shelf.uses(F::NAME, F::VERSION)),
             shared,
@@ -177,6 +186,7 @@ impl<F: Fold> Task<F> {
             is_updated: false,
             foreign: None,
             has_abandoned: false,
+            healing: Healing::default(),
             has_warned: false,
             waited: Duration::ZERO,
             panics: BTreeMap::new(),
@@ -237,7 +247,8 @@ impl<F: Fold> Task<F> {
         loop {
             if !is_shown && through >= until {
                 is_shown = true;
-                self.shared.tell(|news| news.now = Some(self.now.clone()));
+                let may_heal = self.healing.is_wanted();
+                self.shared.tell(|news| (news.now, news.may_heal) = (Some(self.now.clone()), may_heal));
             }
             if self.life.is_closed() {
                 return Stop::Closed;
@@ -253,7 +264,17 @@ impl<F: Fold> Task<F> {
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
             let next = rt::first(next, due(self.in_use.as_ref(), through, self.pace, &mut shortage));
-            let next = match rt::first(written(&mut self.saving, self.again, &*self.runtime), next).await {
+            let next = rt::first(written(&mut self.saving, self.again, &*self.runtime), next);
+            let next = match rt::first(self.healing.next(&self.shared, is_shown), next).await {
+                Ok(step) => {
+                    if let Some(further) = self.heal(step).await.filter(|further| *further > through) {
+                        (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
+                    }
+                    continue;
+                }
+                Err(next) => next,
+            };
+            let next = match next {
                 // No record may come before the log has room again, and that takes this snapshot.
                 Ok(Some(result)) => {
                     self.saved(result);
@@ -361,7 +382,7 @@ impl<F: Fold> Task<F> {
             }
             self.is_updated = is_updated && log.shelf().is_some_and(|shelf| shelf.every.is_some());
             let (value, progress) = newest.unwrap_or_default();
-            (self.slots, self.now) = (slots, state(value, progress));
+            (self.slots, self.now) = (slots, state(value, progress, self.healing.count));
             self.pace = Pace::after(size as u64);
         } else {
             self.now = copy(&self.kept).await.map_err(|rt::Gone| LogError::Closed)?;
@@ -372,6 +393,7 @@ impl<F: Fold> Task<F> {
         self.panics = self.panics.split_off(&progress.next());
         self.warn_of_unreadable(&progress);
         self.tell_losses(&progress);
+        self.heal_anew(&progress);
         Ok(progress)
     }
 
@@ -441,45 +463,34 @@ impl<F: Fold> Task<F> {
                 tracing::warn!(fold = F::NAME, ?positions, %why, "records are not in the state");
                 held.progress.skip(positions, &why.to_string());
                 self.tell_losses(&held.progress);
+                self.needs_healing();
                 return Ok(());
             }
         };
         let position = record.position;
         self.pace.hidden(position.saturating_sub(held.progress.through() + 1));
         self.pace.record(record.value.len() + if self.folder.is_none() { AROUND } else { 0 });
-        let mut is_unreadable = false;
         let applied = match self.panics.get(&position) {
             Some(why) => {
                 // Should there be another one, the state goes on from here.
                 self.pace.hurry();
                 Err(why.clone())
             }
-            None => {
-                let state = &mut held.state;
-                let apply = AssertUnwindSafe(|| match decode::<F>(&record.value) {
-                    None => Ok(()),
-                    Some(Ok(value)) => state.apply(position, record.time, value),
-                    Some(Err(why)) => {
-                        is_unreadable = true;
-                        Err(format!("{}{why}", Skipped::UNREADABLE))
-                    }
-                });
-                catch_unwind(apply).map_err(|panic| {
-                    held.is_spoilt = true;
-                    let why = format!("the code that applies it panicked: {}", last_words(&*panic));
-                    Stop::Panicked(position, why)
-                })?
-            }
+            None => turn(&mut held.state, &record).map_err(|why| {
+                held.is_spoilt = true;
+                Stop::Panicked(position, why)
+            })?,
         };
         match applied {
             Ok(()) => held.progress.applied(position),
             Err(why) => {
                 tracing::debug!(fold = F::NAME, position, %why, "a record was skipped");
                 held.progress.skip(position..position + 1, &why);
+                if why.starts_with(Skipped::UNREADABLE) {
+                    self.warn_of_unreadable(&held.progress);
+                    self.needs_healing();
+                }
             }
-        }
-        if is_unreadable {
-            self.warn_of_unreadable(&held.progress);
         }
         Ok(())
     }
@@ -561,16 +572,21 @@ impl<F: Fold> Task<F> {
         let may_be_foreign = self.foreign.is_some() && self.slots.hold() <= 1;
         let is_doubled = is_rare && !may_be_foreign && room >= both + passed_on;
         let slot = (fits || self.slots != Slots::default()).then(|| self.slots.begin());
+        let passed_over = self.healing.passed_over;
         let written = rt::spawn(async move {
             let mut offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
             let second = slot.filter(|_| is_doubled).map(|slot| (1 - slot, bytes.clone()));
-            let mut durable = Durable { is_offered: true, is_in_both: None };
+            let mut durable = Durable { is_offered: true, is_surpassed: false, is_in_both: None };
+            let pass_on = async |durable: &mut Durable, (shelf, snapshot): (Shelf, Snapshot)| {
+                durable.is_surpassed = heal::is_surpassed::<F>(&shelf, &snapshot.progress, passed_over).await;
+                durable.is_offered = !durable.is_surpassed && shelf.offer(F::NAME, snapshot, false).await;
+            };
             // Its own folder may fail or hang, and a member that waits for this would then go on without records.
             if !net_proto::planted!(OwnFolderFirst)
-                && let Some((shelf, snapshot)) = offer.take_if(|(shelf, _)| shelf.is_wished(F::NAME))
+                && let Some(offer) = offer.take_if(|(shelf, _)| shelf.is_wished(F::NAME))
             {
-                durable.is_offered = shelf.offer(F::NAME, snapshot, false).await;
+                pass_on(&mut durable, offer).await;
             }
             if let Some(slot) = slot {
                 files::write(&*runtime, &folder, slot, bytes).await?;
@@ -578,15 +594,15 @@ impl<F: Fold> Task<F> {
                     files::remove(&*runtime, &folder, 1 - slot).await;
                 }
             }
-            if let Some((shelf, snapshot)) = offer {
-                durable.is_offered = shelf.offer(F::NAME, snapshot, false).await;
+            if let Some(offer) = offer {
+                pass_on(&mut durable, offer).await;
             }
             if let Some((slot, bytes)) = second {
                 durable.is_in_both = Some(files::write(&*runtime, &folder, slot, bytes).await.is_ok());
             }
             Ok(durable)
         });
-        self.saving = Some(Saving { slot, fits, through, written });
+        self.saving = Some(Saving { slot, fits, through, is_abandoned: false, written });
     }
 
     /// Waits for the snapshot that is being written.
@@ -599,9 +615,12 @@ impl<F: Fold> Task<F> {
 
     /// Once a snapshot is durable, the log need not keep what is in both.
     fn saved(&mut self, result: Written) {
-        let Some(Saving { slot, fits, through, .. }) = self.saving.take() else { return };
+        let Some(Saving { slot, fits, through, is_abandoned, .. }) = self.saving.take() else { return };
         match result {
-            Ok(Ok(Durable { is_offered, is_in_both })) => {
+            Ok(Ok(Durable { is_offered, is_surpassed, is_in_both })) => {
+                if is_surpassed {
+                    self.healing.hurry();
+                }
                 if let Some(slot) = slot {
                     if !fits || is_in_both == Some(false) {
                         self.slots = Slots::default();
@@ -609,14 +628,16 @@ impl<F: Fold> Task<F> {
                         self.slots.written(1 - slot, through);
                     }
                     self.slots.written(slot, through);
-                    if mem::take(&mut self.has_abandoned) {
+                    if !is_abandoned && mem::take(&mut self.has_abandoned) && !net_proto::planted!(HealedOnce)
+                    {
+                        self.slots.discard(1 - slot);
                         self.pace.hurry();
                     }
                 }
                 // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
                 let is_short = !fits && (slot.is_some() || is_offered)
                     || self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
-                self.hold(Some(if is_short { through + 1 } else { self.slots.hold() }));
+                self.move_hold(if is_short { through + 1 } else { self.slots.hold() });
                 // A newer program may replace that at any time, so it writes one of its own as soon as the log has made room.
                 if is_offered && slot.is_some() && is_in_both != Some(false) {
                     self.pause = PAUSES.0;
@@ -635,18 +656,28 @@ impl<F: Fold> Task<F> {
     }
 }
 
+/// Gives a record its turn; the inner error is why it is skipped. `Err`: the same, but the code has panicked, and the state is spoilt.
+fn turn<F: Fold>(state: &mut F, record: &Record) -> Result<Result<(), String>, String> {
+    let apply = AssertUnwindSafe(|| match decode::<F>(&record.value) {
+        None => Ok(()),
+        Some(Ok(value)) => state.apply(record.position, record.time, value),
+        Some(Err(why)) => Err(format!("{}{why}", Skipped::UNREADABLE)),
+    });
+    catch_unwind(apply).map_err(|panic| format!("{PANICKED}{}", last_words(&*panic)))
+}
+
 fn can_miss<F: Fold>(state: &F, positions: &Range<u64>, why: Gone) -> bool {
     catch_unwind(AssertUnwindSafe(|| state.can_miss(positions, why))).unwrap_or(false)
 }
 
-fn state<F>(state: F, progress: Progress) -> Lock<F> {
-    Arc::new(RwLock::new(Held { state, progress, is_spoilt: false }))
+fn state<F>(state: F, progress: Progress, healings: u32) -> Lock<F> {
+    Arc::new(RwLock::new(Held { state, progress, healings, is_spoilt: false }))
 }
 
 /// The same state once more, made where that holds nobody up.
 async fn copy<F: Fold>(now: &Lock<F>) -> Result<Lock<F>, rt::Gone> {
     let held = now.read_arc().await;
-    rt::blocking(move || state(held.state.clone(), held.progress.clone())).await
+    rt::blocking(move || state(held.state.clone(), held.progress.clone(), held.healings)).await
 }
 
 /// Lets other tasks run.

@@ -53,6 +53,10 @@ pub(crate) enum Ask {
     Older(String, u8, Sender<()>),
     /// The channel gets something if this member has a state of this version, which it passes on when no greater one runs; else it is closed.
     Gives(String, u8, Sender<()>),
+    /// That part of a snapshot of the state which another member has open. The channel is closed if it gives none.
+    State(String, EntityId, Part, Sender<Snapshot>),
+    /// The [head](Part::Head) of the snapshot that this copy holds. The channel is closed if there is none, or it cannot be read.
+    Head(String, Sender<Snapshot>),
     /// Another version has run before it, so its state is to be compared with those of the other members.
     Compare(String),
     /// Another member needs a snapshot.
@@ -67,6 +71,15 @@ pub(crate) enum Ask {
     Align(u64),
     /// The channel is closed when all that was asked before has had its turn.
     Flush(Sender<()>),
+}
+
+/// How much of a snapshot is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Part {
+    /// How far it goes, what it has skipped, and of its state only the version.
+    Head,
+    All,
 }
 
 /// Whether this copy, or anybody whom it hears, has ever needed records for a fold.
@@ -593,17 +606,20 @@ impl Shelf {
         }
     }
 
+    /// For those that are answered by a snapshot, or by the end of the channel.
+    pub async fn snapshot(&self, ask: impl FnOnce(Sender<Snapshot>) -> Ask) -> Option<Snapshot> {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(ask(answer));
+        answered.recv().await.ok()
+    }
+
     /// See [`Ask::Load`]. Waits while it is made, and fetched.
     pub async fn load(&self, name: &str, lacks: Option<(Range<u64>, Gone)>) -> Option<Snapshot> {
-        let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Load(name.into(), lacks, answer));
-        answered.recv().await.ok()
+        self.snapshot(|answer| Ask::Load(name.into(), lacks, answer)).await
     }
 
     /// See [`Ask::Newer`]. Waits while it is made, and fetched.
     pub async fn load_newer(&self, name: &str, lacks: (Range<u64>, Gone), version: u8) -> Option<Snapshot> {
-        let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Newer(name.into(), lacks, version, answer));
-        answered.recv().await.ok()
+        self.snapshot(|answer| Ask::Newer(name.into(), lacks, version, answer)).await
     }
 }

@@ -15,15 +15,15 @@ use serde::{Deserialize, Serialize};
 
 use super::records::{self, Asked, PAGE, Piece, Request};
 use super::store::{CHUNK, list_of};
-use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, open_copy, pause};
+use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, open_copy, pause, states};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Made, Outdated};
+use crate::log::shelf::{Ask, Made, Outdated, Part};
 use crate::log::{AppendName, Entry};
-use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
+use crate::{Call, CallError, Caller, Items, Mesh, Peer, Refused, rt};
 
 /// So often the fetch of a snapshot is begun.
 const ATTEMPTS: u32 = 8;
@@ -262,7 +262,11 @@ pub(super) async fn answer(mesh: &Mesh) {
     let node = Arc::downgrade(&mesh.inner);
     let running =
         move || node.upgrade().map(|inner| Mesh { inner }).ok_or_else(|| Refused::new("the node ends"));
-    let still_running = running.clone();
+    let (still_running, giving) = (running.clone(), running.clone());
+    let states = move |caller: Caller, (name, fold, part): (String, String, Part), items: Items| {
+        let mesh = giving();
+        async move { states::give(admit(mesh?, caller.id(), &name, None).await?, &fold, part, items).await }
+    };
     let orders = move |caller: Caller, (name, order): (String, Order)| {
         let mesh = running();
         async move { obey_while_allowed(mesh?, caller.id(), name, order).await }
@@ -292,8 +296,9 @@ pub(super) async fn answer(mesh: &Mesh) {
     };
     // Repeatable, so that a handler ends when nobody waits for it.
     let Ok(orders) = mesh.serve(SERVICE, orders).repeatable().own().await else { return };
-    if let Ok(data) = mesh.serve(RECORDS, data).limit(2 * WAITING).own().await {
-        _ = mesh.inner.operated.set([orders, data]);
+    let Ok(data) = mesh.serve(RECORDS, data).limit(2 * WAITING).own().await else { return };
+    if let Ok(states) = mesh.serve_items(states::SERVICE, states).repeatable().own().await {
+        _ = mesh.inner.operated.set([orders, data, states]);
     }
 }
 

@@ -25,6 +25,7 @@ use net_shell::storage::state::StateError;
 use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::{Patience, Rescue};
+use super::states;
 use super::store::{Listed, Store, list_of};
 use super::versions::{Inquiry, Origin, ask_all};
 use crate::blob::{EVENTS, On};
@@ -511,6 +512,23 @@ impl Keeper {
                 self.call_again(&name);
             }
             Ask::Make(..) => {}
+            Ask::State(name, member, part, answer) => drop(rt::spawn(states::fetch(
+                self.mesh.clone(),
+                self.group.clone(),
+                member,
+                name,
+                part,
+                answer,
+            ))),
+            Ask::Head(name, answer) => {
+                if let Some(Origin { version, progress }) = self.origin(&name).await {
+                    _ = answer.try_send(Snapshot {
+                        log: 0,
+                        progress: progress.clone(),
+                        state: vec![*version],
+                    });
+                }
+            }
             Ask::Compare(name) => drop(rt::spawn(after_update(self.mesh.clone(), self.group.clone(), name))),
             Ask::Older(name, version, answer) => {
                 let (mesh, shelf, order) =

@@ -105,6 +105,11 @@ impl<C> SendPort<C> {
         }
     }
 
+    /// The longest message, in bytes.
+    pub const fn max_message(&self) -> u64 {
+        self.max_message
+    }
+
     fn fits(&self, admitted: u64, cost: u64) -> bool {
         let free = self.limit.load(Ordering::Acquire).saturating_sub(admitted);
         cost <= free || (cost > self.window / 2 && free >= self.window.div_ceil(2) && free > 0)

@@ -59,6 +59,27 @@ impl Progress {
         lack
     }
 
+    /// Whether it has gone on without records of which it has never seen what they say. Another state may have them.
+    pub fn is_short(&self) -> bool {
+        self.unseen().next().is_some()
+    }
+
+    /// Whether this state has seen all records that the `other` one has, and one more at least, as far as both have come. In doubt it has not.
+    ///
+    /// Among states that go equally far this is a strict partial order. So if each goes on from any that surpasses it, that comes to an end.
+    pub fn surpasses(&self, other: &Self) -> bool {
+        let end = self.through.min(other.through).saturating_add(1);
+        let common = |it: Range<u64>| it.start..it.end.min(end);
+        let perhaps = Vec::from_iter(self.unseen().map(|it| common(it.positions.clone())));
+        let surely = other.unseen().flat_map(parts).filter_map(|(it, is_sure)| is_sure.then_some(it));
+        let surely = Vec::from_iter(surely.map(common));
+        !self.may_have_forgotten_lacks() && are_among(&perhaps, &surely) && !are_among(&surely, &perhaps)
+    }
+
+    fn unseen(&self) -> impl Iterator<Item = &Skipped> {
+        self.skipped().filter(|it| !it.is_refused())
+    }
+
     /// Whether one of these records is in the state. One counts that is [forgotten](Outcome::Forgotten): had it been lost or unreadable, that
     /// would be remembered longer.
     pub fn has_applied(&self, positions: Range<u64>) -> Answer {
@@ -91,6 +112,15 @@ fn parts(skipped: &Skipped) -> [(Range<u64>, bool); 3] {
     let second = if skipped.is_exact() { end } else { end.min(start.saturating_add(1)) };
     let last = second.max(end.saturating_sub(1));
     [(start..second, true), (second..last, false), (last..end, true)]
+}
+
+/// Whether each of these positions is one of `all`. Both are ascending.
+fn are_among(these: &[Range<u64>], all: &[Range<u64>]) -> bool {
+    these.iter().all(|it| {
+        let first = all.partition_point(|range| range.start < it.start && range.end <= it.start);
+        let near = all.iter().skip(first).take_while(|range| range.start < it.end);
+        near.fold(it.start, |next, range| if range.contains(&next) { range.end } else { next }) >= it.end
+    })
 }
 
 #[cfg(test)]
@@ -154,6 +184,41 @@ mod tests {
                 let found = (applied == Answer::Yes, coming.into_iter().flatten().collect(), has_refused);
                 assert_eq!(found, model(turns, others), "{turns:?} beside {others:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_state_surpasses_those_that_have_seen_only_a_part_of_its_records() {
+        let states = Vec::from_iter(histories(4).into_iter().map(|turns| (progress(&turns), turns)));
+        let has_seen = |turn: &Turn| matches!(turn, Applied | Refused);
+        for (own, turns) in &states {
+            assert_eq!(own.is_short(), !turns.iter().all(has_seen));
+            for (other, others) in &states {
+                let seen = || turns.iter().map(has_seen).zip(others.iter().map(has_seen));
+                let due = seen().any(|it| it == (true, false)) && !seen().any(|it| it == (false, true));
+                assert_eq!(own.surpasses(other), due, "{turns:?} beside {others:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_state_surpasses_none_by_what_it_has_forgotten() {
+        let later = [Applied, Refused].repeat(MAX_SKIPPED);
+        let aged = |early: &[Turn]| [early, &later].concat();
+        let merged = aged(&[Unreadable, Applied, Applied, Unreadable]);
+        let lost = |count| [Lost, Applied].repeat(count);
+        for (own, other, due) in [
+            (aged(&[Applied; 4]), merged.clone(), true),
+            (aged(&[Unreadable, Applied, Applied, Applied]), merged.clone(), true),
+            (aged(&[Applied, Lost, Applied, Applied]), merged.clone(), false),
+            (merged.clone(), merged.clone(), false),
+            (merged.clone(), [Unreadable, Lost, Applied, Unreadable, Lost].into(), false),
+            (merged.clone(), [Lost; 5].into(), true),
+            (aged(&lost(15)), lost(17), true),
+            // It remembers only 16 of them.
+            (aged(&lost(17)), lost(17), false),
+        ] {
+            assert_eq!(progress(&own).surpasses(&progress(&other)), due, "{:?}", &own[..4]);
         }
     }
 

@@ -64,7 +64,7 @@ pub enum Outcome {
     Coming,
     /// The state has it.
     Applied,
-    /// The state does not have it, and never will: this is why.
+    /// The state has gone on without it: this is why.
     Skipped(String),
     /// It had its turn, and so many were skipped since that nobody knows what came of it.
     Forgotten,
@@ -141,6 +141,11 @@ impl Progress {
         self.skipped.len() == MAX_SKIPPED && index <= self.lasting()
     }
 
+    /// Whether some of those may have been lost or unreadable, as no more could stay.
+    pub(super) fn may_have_forgotten_lacks(&self) -> bool {
+        self.skipped.len() == MAX_SKIPPED && self.lasting() == LASTING
+    }
+
     /// The newest records that were skipped, in order; before them up to 16 ranges of older ones that were lost or unreadable.
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {
         self.skipped.iter()
@@ -198,6 +203,11 @@ impl Pace {
     /// After a snapshot of so many bytes.
     pub const fn after(size: u64) -> Self {
         Self { since: 0, around: 0, size }
+    }
+
+    /// Bytes of the last snapshot.
+    pub const fn size(&self) -> u64 {
+        self.size
     }
 
     /// A record of so many bytes had its turn.

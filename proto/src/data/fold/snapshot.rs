@@ -128,6 +128,13 @@ impl Slots {
         }
     }
 
+    /// What this file has does not count any more, so the next snapshot goes there.
+    pub fn discard(&mut self, slot: usize) {
+        if let Some(slot) = self.0.get_mut(slot) {
+            *slot = None;
+        }
+    }
+
     /// Position of the first record that the log has to keep: the state can be computed from either file, should the other one be
     /// damaged.
     pub fn hold(&self) -> u64 {

@@ -6,7 +6,7 @@ use net_sdk::db::NetDb;
 use net_sdk::log::{LogError, Status};
 use net_sdk::rt;
 
-use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
 use super::tally::{Kind, NEW, OLD, PATCHED};
 use crate::grammar::work::ms;
 use crate::sometimes;
@@ -16,9 +16,7 @@ pub(super) const REOPENED: &str = "a copy is opened again after its drill";
 /// Whatever a drill has done: each copy that is well, on a disk without a fault, can be opened again. It need not find a leader.
 pub(super) fn aftermath(crew: &mut Crew) -> Outcome {
     for (node, status) in crew.members() {
-        let is_sound =
-            [RECORDS, SNAPSHOTS, STATE].into_iter().all(|which| crew.folder(node, which).is_well());
-        if !is_sound || !status.is_current || status.stall().is_some() {
+        if !crew.is_well(node, &status) {
             continue;
         }
         crew.notes(format!("the drill is over, and {node} opens its copy again"));

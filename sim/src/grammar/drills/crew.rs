@@ -166,6 +166,13 @@ impl Crew {
         self.programs.iter().filter_map(|(node, it)| Some((*node, it.log.as_ref()?.status()))).collect()
     }
 
+    /// Whether nothing is wrong with a member that stands so, nor with its disks.
+    pub fn is_well(&self, node: u32, status: &Status) -> bool {
+        let is_sound =
+            [RECORDS, SNAPSHOTS, STATE].into_iter().all(|which| self.folder(node, which).is_well());
+        is_sound && status.is_current && status.stall().is_none()
+    }
+
     /// With the numbers of machines in the place of their ids.
     fn failure(&self, what: String) -> Failure {
         let name =

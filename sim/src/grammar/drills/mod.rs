@@ -15,6 +15,7 @@ mod edges;
 mod events;
 mod founding;
 mod gaps;
+mod healing;
 mod latest;
 mod leaders;
 mod limits;
@@ -433,6 +434,13 @@ const ALL: &[(&str, Drill)] = &[
     ("an update without a `migrate` finds a whole state and a short one", stale::whole_and_short),
     ("an updated member first gets a snapshot that it cannot read", stale::in_between),
     ("reads of snapshots fail while an updated member waits for one", stale::failing_reads),
+    ("a whole state is opened long after a short one", healing::later),
+    ("a short state is opened beside a whole one", healing::opened),
+    ("a state heals over a slow link while the log trims", healing::under_load),
+    ("a short state meets a whole snapshot that members pass on", healing::passed_on),
+    ("each of two states lacks a record of the other one", healing::crossed),
+    ("a walk of states that are closed while records are lost", healing::walk),
+    ("an update comes while the only updated member is away", healing::updated),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -466,7 +474,8 @@ pub(super) const fn name(turn: u64) -> &'static str {
 pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
     let (name, drill) = ALL[(turn / 2) as usize];
     let mut crew = Crew::new(seed, turn % 2);
-    let ended = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| again::aftermath(&mut crew));
+    let ended = crew.mesh(DESK).and_then(|_| drill(&mut crew));
+    let ended = ended.and_then(|()| healing::all_heal(&mut crew)).and_then(|()| again::aftermath(&mut crew));
     let ended = ended.and_then(|()| crew.world.at_end());
     if let Err(failure) = promises::audit(&crew.world, ended) {
         let what = format!("{} (in the drill: {name})\n{}", failure.what, crew.report());

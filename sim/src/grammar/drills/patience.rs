@@ -81,7 +81,8 @@ pub(super) fn full_reader(crew: &mut Crew) -> Outcome {
     }
     crew.patience = 4 * MINUTE;
     crew.compute(&[1], LENIENT)?;
-    crew.agree(&[1], &[Kind::Marked])
+    // One that hangs still gives its state from memory.
+    crew.agree(&[1], if is_full { &[Kind::Marked] } else { &[] })
 }
 
 /// Only the state of member 1 has a record, and that is closed.

@@ -1,10 +1,12 @@
 //! A state that lists the records which it has applied, in programs that make different things of them.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::pin::Pin;
 
+use net_proto::fold::MAX_SKIPPED;
 use net_proto::time::Duration;
 use net_sdk::ReplicatedLog;
 use net_sdk::fold::{Fold, FoldError, Folded, Old};
@@ -127,9 +129,20 @@ type Call<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// The positions that a state has applied; and those that it has skipped, with whether it could not read them.
 pub(super) type Account = (Vec<u64>, Vec<(u64, bool)>);
 
+/// The records of which a state has not seen what they say.
+#[derive(Debug)]
+pub(super) struct Lacks {
+    /// The name of its fold, and the version.
+    pub kind: (&'static str, u8),
+    pub through: u64,
+    pub positions: BTreeSet<u64>,
+}
+
 /// An open state of any program.
 pub(super) trait State: Send + Debug {
     fn account(&self, through: u64) -> Call<Result<Account, FoldError>>;
+    /// As it is now; `None` if it has ended, or does not remember that.
+    fn lacks(&self) -> Call<Option<Lacks>>;
     fn end(self: Box<Self>) -> Call<()>;
 }
 
@@ -141,6 +154,20 @@ impl<const PROGRAM: u8> State for Folded<Tally<PROGRAM>> {
             let skipped =
                 state.skipped().flat_map(|it| it.positions.clone().map(|at| (at, it.is_unreadable())));
             Ok((state.applied.clone(), skipped.collect()))
+        })
+    }
+
+    fn lacks(&self) -> Call<Option<Lacks>> {
+        let fold = self.clone();
+        Box::pin(async move {
+            let state = fold.read().await.ok().filter(|it| it.skipped().count() < MAX_SKIPPED)?;
+            let unseen = state.skipped().filter(|it| it.is_lost() || it.is_unreadable());
+            let positions = unseen.flat_map(|it| it.positions.clone()).collect();
+            Some(Lacks {
+                kind: (Tally::<PROGRAM>::NAME, Tally::<PROGRAM>::VERSION),
+                through: state.through(),
+                positions,
+            })
         })
     }
 

@@ -78,19 +78,27 @@ impl<F: Fold> Task<F> {
         };
         let through = progress.through();
         tracing::info!(fold = F::NAME, through, "the state goes on from the snapshot of another member");
+        self.heal_anew(&progress);
+        self.is_halfway = false;
+        self.has_abandoned |= self.foreign.take().is_some_and(|it| it.version > F::VERSION);
+        self.go_on_from(value, progress, size);
+        Ok(Some(through))
+    }
+
+    /// This is the state from now on. Its snapshot has had so many bytes.
+    pub(super) fn go_on_from(&mut self, value: F, progress: Progress, size: u64) {
         self.warn_of_unreadable(&progress);
         self.tell_losses(&progress);
-        (self.now, self.pace) = (state(value, progress), Pace::after(size));
-        (self.is_halfway, self.interim) = (false, None);
+        (self.now, self.interim) = (state(value, progress, self.healing.count), None);
+        self.saving.iter_mut().for_each(|saving| saving.is_abandoned = true);
+        self.pace = Pace::after(size);
         // Its own snapshots hold records that are of no use any more.
         self.pace.hurry();
-        self.has_abandoned = self.foreign.take().is_some_and(|it| it.version > F::VERSION);
         self.shared.tell(|news| {
             if let Some(now) = &mut news.now {
                 now.clone_from(&self.now);
             }
         });
-        Ok(Some(through))
     }
 }
 

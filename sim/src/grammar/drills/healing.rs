@@ -1,0 +1,266 @@
+//! A state has gone on without records, and another one has them. It heals while it is open, and at no cost.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::channel;
+
+use net_sdk::log::WhenFull;
+use net_sdk::{FoldError, rt};
+
+use super::crew::{ALL, Crew, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::damage::ruin;
+use super::gaps::{all_lose, apart};
+use super::tally::{self, Kind, LENIENT, Lacks, NEW, OLD, Tally};
+use crate::LinkConfig;
+use crate::disk::Disk;
+use crate::grammar::work::{magnitude, ms};
+
+const STEPS: usize = 16;
+
+/// After each drill: of two members that are well and hear each other, none stays without a record that the other one has, if that lacks no other.
+pub(super) fn all_heal(crew: &mut Crew) -> Outcome {
+    let end = crew.world.now() + MINUTE + 3 * WATCH;
+    while let Some(what) = unhealed(crew)? {
+        crew.holds(&format!("healed: no state stays short, but {what}"), crew.world.now() < end)?;
+        crew.world.run_for(WATCH / 4)?;
+    }
+    Ok(())
+}
+
+fn unhealed(crew: &mut Crew) -> Outcome<Option<String>> {
+    let mut all = Vec::new();
+    for (node, status) in crew.members() {
+        let Some(state) = crew.states.get(&node).filter(|_| crew.is_well(node, &status)) else { continue };
+        let call = rt::timeout(WATCH, state.lacks());
+        crew.world.starve(node, None);
+        all.extend(crew.on(node, "error: a machine runs", call)?.ok().flatten().map(|it| (node, status, it)));
+    }
+    let is_better = |one: &Lacks, other: &Lacks| {
+        let is_had = |position: &u64| *position <= one.through && !one.positions.contains(position);
+        one.kind == other.kind
+            && one.positions.is_subset(&other.positions)
+            && other.positions.iter().any(is_had)
+    };
+    Ok(all.iter().find_map(|(node, status, own)| {
+        let is_heard = |other: u32| status.members.iter().any(|it| it.node == crew.id(other) && it.is_heard);
+        let (other, ..) = all.iter().find(|(other, _, theirs)| is_heard(*other) && is_better(theirs, own))?;
+        Some(format!("{node} lacks {:?}, and {other} has more", own.positions))
+    }))
+}
+
+/// All voters lose a record that only the closed state of member 1 has. That of member 2 goes on without it, and is closed, too.
+fn fall_short(crew: &mut Crew, heavy: u32) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], LENIENT)?;
+    (0..heavy).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    ruin(crew, |crew| crew.agree(&[1], &[]))?;
+    crew.elects(3)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.agree(&[2], &[Kind::Marked])?;
+    crew.rests(2)
+}
+
+/// The log rests, so the state changes without going further. Its watchers hear of that, and both of its files have the new one.
+pub(super) fn later(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 0)?;
+    // Either file may be the one that was written last.
+    for _ in 0..crew.case([1, 2]) {
+        crew.compute(&[2], LENIENT)?;
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.account(2)?;
+        crew.rests(2)?;
+    }
+    let (log, (sender, answers)) = (crew.log(2), channel());
+    let fold = crew.does(2, "state: it opens", async move { log.fold::<Tally<LENIENT>>().await })?;
+    let [mut watch, each] = [(); 2].map(|()| fold.watch(|it| it.applied.len()));
+    crew.states.insert(2, Box::new(fold));
+    drop(crew.begins(2, async move {
+        while let Ok(count) = watch.next().await {
+            _ = sender.send(count);
+        }
+    }));
+    let each = crew.begins(2, async move {
+        let mut each = each.each().await?;
+        each.next().await?;
+        each.next().await
+    });
+    crew.world.run_for(3 * MINUTE)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.world.run_for(MINUTE + WATCH)?;
+    crew.agree(&[1, 2], &[])?;
+    crew.equal("healed: a watch hears of that", answers.try_iter().last(), Some(crew.records.len()))?;
+    crew.equal("healed: a watch of each answer ends", each.try_recv().ok(), Some(Err(FoldError::Healed)))?;
+    crew.rests(1)?;
+    crew.install(&[2], LENIENT)?;
+    crew.agree(&[2], &[])
+}
+
+/// It has the record when its opening returns: from then on the other member may be taken away.
+pub(super) fn opened(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 4)?;
+    if crew.case([false, true]) {
+        crew.world.set_links(1, 2, &LinkConfig::delay(ms(150)));
+    }
+    crew.compute(&[1], LENIENT)?;
+    crew.world.run_for(WATCH)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.kills(1);
+    crew.agree(&[2], &[])
+}
+
+fn trims(crew: &mut Crew, node: u32) -> Outcome {
+    crew.closes(node)?;
+    crew.open_as(&[node], &|log| log.keep(KEEP).when_full(WhenFull::Trim))
+}
+
+/// Its copy keeps the records that come meanwhile, among them one at which `apply` panics. But not if it has no room for those.
+pub(super) fn under_load(crew: &mut Crew) -> Outcome {
+    let is_small = crew.case([false, true]);
+    fall_short(crew, 10)?;
+    trims(crew, 2)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.world.run_for(WATCH)?;
+    let rate = Some(if is_small { 80_000 } else { 600_000 });
+    crew.world.set_links(1, 2, &LinkConfig { rate, queue: 8_000, ..LinkConfig::delay(ms(5)) });
+    if is_small {
+        Disk::share(&[RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(2, which)).each_ref(), 8 << 20);
+    }
+    let opening = crew.has_begun(2, tally::open(crew.log(2), LENIENT))?;
+    crew.world.run_for(WATCH / 4)?;
+    let until = crew.world.now() + 5 * WATCH;
+    for step in 0.. {
+        // A panic at a record which the other state has not had yet.
+        crew.appends(2, if step == 30 { Kind::Poison } else { Kind::Plain }, 3 * LARGE)?;
+        crew.world.run_for(ms(60))?;
+        if step >= 200 && crew.world.now() > until {
+            break;
+        }
+    }
+    let state = crew.succeeds("state: it opens", &opening)?;
+    crew.states.insert(2, state);
+    if is_small {
+        crew.world.set_links(1, 2, &LinkConfig::delay(ms(5)));
+        let took = crew.world.now() + 5 * WATCH - until;
+        crew.world.run_for(5 * took + MINUTE)?;
+    }
+    crew.agree(&[2], &[Kind::Poison])
+}
+
+/// Member 1 has its state open for a moment, between two looks of member 2, and leaves a snapshot for all.
+fn leaves_snapshot(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 0)?;
+    [1, 2].into_iter().try_for_each(|node| trims(crew, node))?;
+    crew.compute(&[2], LENIENT)?;
+    crew.world.run_for(MINUTE + 2 * WATCH)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH / 2)
+}
+
+/// It goes on from that, and does not replace it with one of its own; also if it is closed before it has looked.
+pub(super) fn passed_on(crew: &mut Crew) -> Outcome {
+    leaves_snapshot(crew)?;
+    if crew.case([false, true]) {
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.account(2)?;
+        crew.rests(2)?;
+        crew.compute(&[2], LENIENT)?;
+    }
+    crew.trim(&[1, 2])?;
+    crew.compute(&[1], LENIENT)?;
+    crew.agree(&[1, 2], &[])
+}
+
+/// All voters lose another record, behind that snapshot. Neither state gives up its own, and the log is trimmed all the same.
+pub(super) fn crossed(crew: &mut Crew) -> Outcome {
+    leaves_snapshot(crew)?;
+    apart(crew, &[Kind::Plain, Kind::Heavy, Kind::Plain, Kind::Plain])?;
+    crew.account(2)?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    all_lose(crew, Kind::Heavy)?;
+    crew.open(&VOTERS)?;
+    trims(crew, 2)?;
+    if crew.case([false, true]) {
+        crew.compute(&[1], LENIENT)?;
+    }
+    crew.compute(&[2], LENIENT)?;
+    crew.world.run_for(MINUTE)?;
+    crew.trim(&[2])?;
+    crew.agree(&[2], &[Kind::Marked])?;
+    crew.agree(crew.states.contains_key(&1).then_some(1).as_slice(), &[Kind::Heavy])
+}
+
+/// The others hear nothing of the update of a member that keeps everything, and trim what they have skipped. They get that from its state,
+/// as they are updated or later, and pass it on.
+pub(super) fn updated(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.closes(1)?;
+    crew.open_as(&[1], &|log| log.keep(ALL))?;
+    crew.compute(&[1], NEW)?;
+    crew.compute(&[2, 3], OLD)?;
+    crew.appends(1, Kind::Novel, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&[2, 3]))?;
+    if crew.case([true, false]) {
+        crew.rests(1)?;
+        crew.install(&[2, 3], NEW)?;
+        crew.agree(&[2, 3], &[Kind::Novel])?;
+        crew.compute(&[1], NEW)?;
+        crew.world.run_for(MINUTE)?;
+    } else {
+        crew.install(&[2, 3], NEW)?;
+    }
+    crew.agree(&VOTERS, &[])?;
+    crew.trim(&[2, 3])?;
+    VOTERS.into_iter().try_for_each(|node| crew.rests(node))?;
+    crew.install(&[SPARE], NEW)?;
+    crew.agree(&[SPARE], &[])
+}
+
+/// The seed draws who trims, and who has its state open while records come and all voters lose some. No state gives up a record while it
+/// is open, each names all that it lacks, and in the end they have [healed](all_heal).
+pub(super) fn walk(crew: &mut Crew) -> Outcome {
+    let least = crew.case([ALL, 4 * KEEP]);
+    let keeps = VOTERS.map(|_| if crew.rng.chance(700_000) { least } else { ALL });
+    let open = |crew: &mut Crew, nodes: &[u32]| {
+        let mut calls = Vec::new();
+        for node in nodes {
+            calls.extend(crew.begin_to_open(&[*node], &|log| log.keep(keeps[*node as usize - 1]))?);
+        }
+        crew.have_opened(nodes, &calls)
+    };
+    open(crew, &VOTERS)?;
+    crew.patience = 3 * MINUTE;
+    crew.compute(&VOTERS, LENIENT)?;
+    let mut had = BTreeMap::new();
+    for _ in 0..STEPS {
+        let node = VOTERS[crew.rng.below(3) as usize];
+        match crew.rng.below(8) {
+            0 | 1 => crew.rests(node)?,
+            2 | 3 if !crew.states.contains_key(&node) => crew.compute(&[node], LENIENT)?,
+            2 | 3 => crew.floods(node)?,
+            4 => crew.stops(node).and_then(|()| open(crew, &[node]))?,
+            5 => crew.world.run_for(ms(magnitude(&mut crew.rng, 70_000)))?,
+            _ => {
+                apart(crew, &[Kind::Plain])?;
+                let record = crew.record(Kind::Marked, 0);
+                apart(crew, &[Kind::Marked, Kind::Plain, Kind::Plain])?;
+                VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+                VOTERS.into_iter().try_for_each(|node| crew.damages(node, &record))?;
+                open(crew, &VOTERS)?;
+                had.clear();
+                crew.compute(&[node], LENIENT)?;
+            }
+        }
+        had.retain(|node, _| crew.states.contains_key(node));
+        for node in Vec::from_iter(crew.states.keys().copied()) {
+            let (applied, skipped) = crew.account(node)?;
+            let before: Vec<u64> = had.insert(node, applied.clone()).unwrap_or_default();
+            let gone = Vec::from_iter(before.into_iter().filter(|it| !applied.contains(it)));
+            crew.equal(&format!("whole: {node} gives up no record that it had applied"), gone, Vec::new())?;
+            let due = crew.records.keys().copied().filter(|it| !skipped.contains(&(*it, false)));
+            crew.equal(&format!("state: {node} has all that it does not name"), applied, due.collect())?;
+        }
+    }
+    let closed = Vec::from_iter(VOTERS.into_iter().filter(|node| !crew.states.contains_key(node)));
+    crew.compute(&closed, LENIENT)
+}
