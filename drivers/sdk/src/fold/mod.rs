@@ -709,6 +709,12 @@ impl<F, T> State<F, T> {
         self.held.progress.through()
     }
 
+    /// How often the state has got records that it lacked from another member of a replicated log, since its fold was opened. That changes it
+    /// though it goes no further: what you keep of a state, keep under this number and [`Self::through`].
+    pub fn healings(&self) -> u32 {
+        self.held.healings
+    }
+
     /// The newest records that are not in the state, and why: at most 1,024 ranges. Up to 16 of them are older: the first ones that were
     /// [lost](Skipped::is_lost), and around those one for all that were [unreadable](Skipped::is_unreadable), from the first to the last.
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {

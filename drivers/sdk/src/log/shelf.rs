@@ -59,8 +59,8 @@ pub(crate) enum Ask {
     Head(String, Sender<Snapshot>),
     /// Another version has run before it, so its state is to be compared with those of the other members.
     Compare(String),
-    /// Another member needs a snapshot.
-    Make(Wish),
+    /// Another member needs a snapshot. To close the channel says [`Made::No`].
+    Make(Wish, Sender<Made>),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
     /// The channel is closed if there is none, or it is damaged.
     Piece(String, Range<u64>, Sender<(BlobId, Option<Vec<u8>>)>),
@@ -140,7 +140,7 @@ pub(crate) struct Shelf {
     /// By the name of the fold.
     pub calls: Arc<Mutex<BTreeMap<String, Call>>>,
     /// What other members wait for.
-    pub wishes: Arc<Mutex<Vec<Wish>>>,
+    pub wishes: Arc<Mutex<Wishes>>,
     /// By the name of a fold that is open: the lost records that its state has had to do without.
     pub lacks: Arc<Mutex<BTreeMap<String, Losses>>>,
     /// The folds of which this copy holds a whole snapshot, and how far that goes.
@@ -153,19 +153,21 @@ pub(crate) type Handle = Arc<str>;
 /// Has something while a fold is to make a snapshot out of turn, and has not begun.
 type Call = (Sender<()>, Receiver<()>);
 
-/// For a snapshot of a fold.
-#[derive(Debug)]
+/// Each with where its answer goes.
+type Wishes = Vec<(Wish, Sender<Made>)>;
+
+/// For a snapshot of a fold. Members send it to each other as it is.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Wish {
     pub name: String,
     /// Of records that no voter has any more.
     pub positions: Range<u64>,
-    /// They are damaged where it is asked from, and not trimmed.
-    pub are_damaged: bool,
     /// What the state that asks lacks already.
     pub lost: Losses,
+    /// Those records are damaged where it is asked from, and not trimmed. Of two members that wait for each other, that decides who goes on.
+    pub are_damaged: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated: Option<Outdated>,
-    /// To close it says [`Made::No`].
-    pub answer: Sender<Made>,
 }
 
 /// The snapshot that a member holds, if it wants one of a later program. Only one of a greater rank that goes as far takes its place.
@@ -188,6 +190,16 @@ pub(crate) enum Made {
 }
 
 impl Wish {
+    /// For a state that has all records up to this position.
+    pub fn whole(name: &str, through: u64) -> Self {
+        Self { name: name.into(), positions: 1..through + 1, ..Self::default() }
+    }
+
+    /// For a snapshot that goes as far, even without those records.
+    pub fn for_any(&self) -> Self {
+        Self { lost: Losses::only(self.positions.clone()), ..self.clone() }
+    }
+
     /// Whether a state that has `lost` these records has some of those that are wished, and would cost the other member none that it has.
     pub fn is_met(&self, lost: &Losses) -> bool {
         // Then some state is likely to have all.
@@ -316,9 +328,9 @@ impl Shelf {
     }
 
     /// Those for which somebody still waits, of folds that are still open.
-    pub fn wishes(&self) -> MutexGuard<'_, Vec<Wish>> {
+    pub fn wishes(&self) -> MutexGuard<'_, Wishes> {
         let mut wishes = self.wishes.lock().unwrap_or_else(PoisonError::into_inner);
-        wishes.retain(|wish| !wish.answer.is_closed() && self.is_open(&wish.name));
+        wishes.retain(|(wish, answer)| !answer.is_closed() && self.is_open(&wish.name));
         wishes
     }
 
@@ -334,7 +346,7 @@ impl Shelf {
 
     /// Whether another member waits for a snapshot of this fold.
     pub fn is_wished(&self, name: &str) -> bool {
-        self.wishes().iter().any(|wish| wish.name == name)
+        self.wishes().iter().any(|(wish, _)| wish.name == name)
     }
 
     pub fn is_open(&self, name: &str) -> bool {
@@ -551,20 +563,13 @@ impl Shelf {
     }
 
     /// See [`Wish`].
-    pub async fn make(
-        &self,
-        name: &str,
-        positions: Range<u64>,
-        lost: Losses,
-        are_damaged: bool,
-        outdated: Option<Outdated>,
-    ) -> Made {
+    pub async fn make(&self, wish: Wish) -> Made {
         // A no does not wait for the disk.
-        if !self.is_open(name) && !net_proto::planted!(BystanderAsked) {
+        if !self.is_open(&wish.name) && !net_proto::planted!(BystanderAsked) {
             return Made::No;
         }
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Make(Wish { name: name.into(), positions, are_damaged, lost, outdated, answer }));
+        self.ask(Ask::Make(wish, answer));
         answered.recv().await.unwrap_or(Made::No)
     }
 
@@ -576,7 +581,7 @@ impl Shelf {
             return true;
         }
         let is_short = || self.losses(name).exceeds(&Losses::default(), gone + 1);
-        self.make(name, 1..gone + 1, Losses::default(), false, None).await == Made::Yes || is_short()
+        self.make(Wish::whole(name, gone)).await == Made::Yes || is_short()
     }
 
     /// Whether this copy and a majority of the voters could compute the fold from their disks.

@@ -1,6 +1,5 @@
 //! What an operator asks of the replicated logs that are open on another node. `docs/protocol/replica.md` has the calls.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +18,8 @@ use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, open_copy, pause, states};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
-use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::{Ask, Made, Outdated, Part};
+use crate::log::shelf::{Ask, Made, Part, Wish};
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Items, Mesh, Peer, Refused, rt};
 
@@ -44,14 +42,8 @@ pub(super) enum Order {
     Prefer(Option<EntityId>),
     Members(Vec<EntityId>),
     Recover,
-    /// A snapshot of this fold that has records at these positions, and lacks none before them but those; and whether they are damaged.
-    Snapshot(
-        String,
-        Range<u64>,
-        Losses,
-        bool,
-        #[serde(default, skip_serializing_if = "Option::is_none")] Option<Outdated>,
-    ),
+    /// The node is to pass one on. It refuses if its state cannot give one; with [`RemoteLog::STALLED`] if it may later.
+    Snapshot(Wish),
     Version(Question),
     /// A snapshot of this fold in this version, as soon as no greater one runs.
     Older(String, u8),
@@ -147,19 +139,6 @@ impl RemoteLog {
     /// asked for it, as a warning.
     pub fn recover(&self) -> Call<Status> {
         self.ask(&Order::Recover)
-    }
-
-    /// Has that node pass on a snapshot of this fold with records at these positions, for a state that has `lost` others. It refuses if its
-    /// state cannot give one; with [`Self::STALLED`] if it may later.
-    pub(super) fn make_snapshot(
-        &self,
-        fold: &str,
-        positions: &Range<u64>,
-        lost: &Losses,
-        are_damaged: bool,
-        outdated: Option<Outdated>,
-    ) -> Call<Status> {
-        self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone(), are_damaged, outdated))
     }
 
     /// As [`ReplicatedLog::compare`] at that node. Give it a minute more for each member that may lag.
@@ -364,16 +343,14 @@ async fn obey(log: ReplicatedLog, by: EntityId, order: Order) -> Result<Answer, 
                 return Err(Refused::new("this node passes on no state of that version"));
             }
         }
-        Order::Snapshot(fold, positions, lost, are_damaged, outdated) => {
-            match shelf.make(&fold, positions, lost, are_damaged, outdated).await {
-                Made::Yes => {}
-                Made::NotNow => {
-                    let why = "this node lags, or its disk has refused the snapshot: ask again";
-                    return Err(Refused::with_status(RemoteLog::STALLED, why));
-                }
-                Made::No => return Err(Refused::new("no state that is open on this node has that record")),
+        Order::Snapshot(wish) => match shelf.make(wish).await {
+            Made::Yes => {}
+            Made::NotNow => {
+                let why = "this node lags, or its disk has refused the snapshot: ask again";
+                return Err(Refused::with_status(RemoteLog::STALLED, why));
             }
-        }
+            Made::No => return Err(Refused::new("no state that is open on this node has that record")),
+        },
     }
     Ok(Answer::Status(log.status().into()))
 }

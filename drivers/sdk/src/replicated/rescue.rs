@@ -2,7 +2,6 @@
 //! It lives on in the states that have applied it, so their members are asked for one.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,10 +11,9 @@ use net_proto::identity::EntityId;
 use net_proto::replica::{MemberStatus, Status};
 use net_shell::log::Group;
 
-use super::RemoteLog;
+use super::{RemoteLog, operator};
 use crate::call::Cause;
-use crate::log::losses::Losses;
-use crate::log::shelf::{Outdated, Shelf};
+use crate::log::shelf::{Shelf, Wish};
 use crate::{Mesh, rt};
 
 /// So long a member that is heard has to make a snapshot, and to become able to.
@@ -35,9 +33,6 @@ const ANEW: Duration = Duration::from_secs(30);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
 
-/// A fold, the records that it lacks, and whether its copy has trimmed them. Then any state of another member will do: two that begin at different records stay different.
-type Lack<'a> = (&'a str, Range<u64>, bool);
-
 /// By fold: when its last round has ended, and until when those members have time that have taken some. That outlasts a [`Rescue`]: else one
 /// that stays full, or hangs, would be waited for at each lost record.
 #[derive(Clone, Default)]
@@ -45,10 +40,6 @@ pub(super) struct Patience {
     rounds: Arc<Mutex<BTreeMap<String, (rt::Instant, Deadlines)>>>,
     /// Whether a member is asked again that has said "not now".
     pub repeats: bool,
-    /// Whether the records are damaged. Of two members that wait for each other, that decides who goes on.
-    pub are_damaged: bool,
-    /// With one, no voter is waited for that is away: it is no likelier to run a later program than those that are there.
-    pub outdated: Option<Outdated>,
 }
 
 type Deadlines = BTreeMap<EntityId, rt::Instant>;
@@ -76,27 +67,25 @@ pub(super) struct Rescue {
 }
 
 impl Rescue {
-    /// For a snapshot of this fold that has records at these positions. What comes of it is offered as any other; else `in_vain` is called.
-    /// If the `last` one has only just ended so, the programs have had their time to open the fold.
+    /// What comes of it is offered as any other; else `in_vain` is called. If the `last` one has only just ended so, the programs have had their
+    /// time to open the fold. A fold `takes_any` state at last if its copy has trimmed the records: two that begin at different ones stay different.
     pub fn begin(
         mesh: &Mesh,
-        shelf: &Shelf,
-        (fold, positions, takes_any): Lack<'_>,
+        group: &Group,
+        (wish, takes_any): (Wish, bool),
         patience: Patience,
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
-        let (mesh, group, lost) = (mesh.clone(), shelf.group.clone(), shelf.losses(fold));
-        let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
+        let (mesh, group, (is_asking, asking)) = (mesh.clone(), group.clone(), async_channel::bounded(1));
         let task = rt::spawn(async move {
-            tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
-            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
+            tracing::warn!(fold = %wish.name, positions = ?wish.positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
-                let mut answers = round(&mesh, &group, wished, &lost, patience).await;
+                let mut answers = round(&mesh, &group, &wish, Some(&patience)).await;
                 let is_last = until.is_some_and(|until| until <= rt::now());
                 if takes_any && is_last && answers.iter().all(|it| *it == Answer::No) {
-                    answers = round_for_any(&mesh, &group, wished, patience).await;
+                    answers = round(&mesh, &group, &wish.for_any(), Some(&patience)).await;
                 }
                 if answers.contains(&Answer::Yes) {
                     return rt::sleep(TELLING).await;
@@ -114,18 +103,12 @@ impl Rescue {
     }
 
     /// For a fold that is new, or was forgotten, and lacks records which this copy has removed. Nobody is waited for who is away.
-    pub fn once(
-        mesh: &Mesh,
-        shelf: &Shelf,
-        (fold, positions, takes_any): Lack<'_>,
-        patience: Patience,
-    ) -> Self {
-        let (mesh, group, lost, fold) =
-            (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
+    pub fn once(mesh: &Mesh, group: &Group, (wish, takes_any): (Wish, bool), patience: Patience) -> Self {
+        let (mesh, group) = (mesh.clone(), group.clone());
         Self::spawn(async move {
-            let (wished, patience) = ((fold.as_str(), &positions), Some(&patience));
-            if round(&mesh, &group, wished, &lost, patience).await.contains(&Answer::Yes)
-                || takes_any && round_for_any(&mesh, &group, wished, patience).await.contains(&Answer::Yes)
+            let patience = Some(&patience);
+            if round(&mesh, &group, &wish, patience).await.contains(&Answer::Yes)
+                || takes_any && round(&mesh, &group, &wish.for_any(), patience).await.contains(&Answer::Yes)
             {
                 rt::sleep(TELLING).await;
             }
@@ -140,7 +123,7 @@ impl Rescue {
             loop {
                 let is_open_elsewhere = group.is_open_elsewhere(&fold);
                 if is_open_elsewhere {
-                    round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default(), None).await;
+                    round(&mesh, group, &Wish::whole(&fold, group.gone()), None).await;
                 }
                 _ = rt::timeout(MAKING, shelf.cover_gone(&fold)).await;
                 // Whoever opens it next waits for this.
@@ -173,32 +156,16 @@ impl Drop for Rescue {
 }
 
 /// Without `patience` each member is asked once.
-async fn round(
-    mesh: &Mesh,
-    group: &Group,
-    wished: (&str, &Range<u64>),
-    lost: &Losses,
-    patience: Option<&Patience>,
-) -> Vec<Answer> {
-    let mut deadlines = patience.map(|it| it.deadlines(wished.0)).unwrap_or_default();
+async fn round(mesh: &Mesh, group: &Group, wish: &Wish, patience: Option<&Patience>) -> Vec<Answer> {
+    let mut deadlines = patience.map(|it| it.deadlines(&wish.name)).unwrap_or_default();
     let others = group.status().members.into_iter().filter(|it| it.node != mesh.id());
-    let asked = others.map(|MemberStatus { node, votes, .. }| {
-        let deadline = patience.map(|_| deadlines.get(&node).copied().unwrap_or_else(|| rt::now() + MAKING));
-        let (repeats, are_damaged) = patience.map_or((false, false), |it| (it.repeats, it.are_damaged));
-        let outdated = patience.and_then(|it| it.outdated);
-        let mut order = Order {
-            mesh,
-            group,
-            member: node,
-            wished,
-            are_damaged,
-            outdated,
-            lost,
-            deadline,
-            repeats,
-            is_slow: false,
-        };
-        async move { (order.give(votes && outdated.is_none()).await, order) }
+    let asked = others.map(|MemberStatus { node: member, votes, .. }| {
+        let deadline =
+            patience.map(|_| deadlines.get(&member).copied().unwrap_or_else(|| rt::now() + MAKING));
+        let repeats = patience.is_some_and(|it| it.repeats);
+        let mut order = Order { mesh, group, member, wish, deadline, repeats, is_slow: false };
+        // A voter that is away is no likelier to run a later program than those that are there.
+        async move { (order.give(votes && wish.outdated.is_none()).await, order) }
     });
     let mut answers = Vec::new();
     for (answer, Order { member, deadline, is_slow, .. }) in join_all(Vec::from_iter(asked)).await {
@@ -209,18 +176,8 @@ async fn round(
         }
         answers.push(answer);
     }
-    patience.inspect(|it| it.note(wished.0, deadlines));
+    patience.inspect(|it| it.note(&wish.name, deadlines));
     answers
-}
-
-/// For a snapshot that goes so far, even without these records.
-async fn round_for_any(
-    mesh: &Mesh,
-    group: &Group,
-    wished: (&str, &Range<u64>),
-    patience: Option<&Patience>,
-) -> Vec<Answer> {
-    round(mesh, group, wished, &Losses::only(wished.1.clone()), patience).await
 }
 
 /// Whether a member holds such a snapshot.
@@ -237,10 +194,7 @@ struct Order<'a> {
     mesh: &'a Mesh,
     group: &'a Group,
     member: EntityId,
-    wished: (&'a str, &'a Range<u64>),
-    are_damaged: bool,
-    outdated: Option<Outdated>,
-    lost: &'a Losses,
+    wish: &'a Wish,
     /// Until then it is waited for,
     deadline: Option<rt::Instant>,
     /// and perhaps asked again if it cannot give a snapshot now.
@@ -299,17 +253,15 @@ impl Order<'_> {
 
     /// `Err`: the status with which it has refused, if it has answered.
     async fn once(&self) -> Result<(), Option<u16>> {
-        let ((fold, positions), now) = (self.wished, rt::now());
+        let now = rt::now();
         let time = self.deadline.map_or(MAKING, |deadline| deadline.max(now + SOON).since(now));
         let log = self.mesh.connect(self.member).await.map_err(|_| None)?.log(&self.group.name());
-        log.make_snapshot(fold, positions, self.lost, self.are_damaged, self.outdated)
-            .within(time)
-            .await
-            .map(drop)
-            .map_err(|why| match why.cause() {
+        log.ask(&operator::Order::Snapshot(self.wish.clone())).within(time).await.map(drop).map_err(|why| {
+            match why.cause() {
                 Cause::Refused(status, _) => Some(*status),
                 _ => None,
-            })
+            }
+        })
     }
 }
 

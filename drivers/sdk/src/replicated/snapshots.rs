@@ -366,7 +366,7 @@ impl Keeper {
         self.notes.entry(saved.name.clone()).or_default();
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
-        let is_left = |wish: &Wish| wish.name == saved.name && !wish.is_granted_by(&saved);
+        let is_left = |(wish, _): &(Wish, _)| wish.name == saved.name && !wish.is_granted_by(&saved);
         let is_wished = self.shelf.wishes().iter().any(is_left);
         self.shelf.call_for(&saved.name, is_wished);
         let list = list.map(Arc::new);
@@ -504,10 +504,10 @@ impl Keeper {
             Ask::Newer(name, lacks, version, answer) => {
                 self.loads.push(Load::newer(name, lacks, version, answer))
             }
-            Ask::Make(wish) if Saved::is_name(&wish.name) => {
+            Ask::Make(wish, answer) if Saved::is_name(&wish.name) => {
                 self.yield_to(&wish);
                 let name = wish.name.clone();
-                self.shelf.wishes().push(wish);
+                self.shelf.wishes().push((wish, answer));
                 self.grant();
                 self.call_again(&name);
             }
@@ -562,10 +562,15 @@ impl Keeper {
             Ask::Offer(name, ..) if !self.notes.contains_key(&name) && !self.shelf.is_open(&name) => {}
             Ask::Offer(name, snapshot, is_awaited, done) => {
                 let progress = snapshot.progress.clone();
-                let is_reached = |wish: &&Wish| wish.name == name && wish.through() <= progress.through();
+                let is_reached = |wish: &Wish| wish.name == name && wish.through() <= progress.through();
                 let lost = Losses::of(&progress);
-                let wished =
-                    Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.is_met(&lost)));
+                let wished = Vec::from_iter(
+                    self.shelf
+                        .wishes()
+                        .iter()
+                        .filter(|(wish, _)| is_reached(wish))
+                        .map(|(wish, _)| wish.is_met(&lost)),
+                );
                 let is_whole = wished.contains(&true);
                 // One that is short may take the place of that of a member which has the record.
                 let is_usual = wished.is_empty() && self.shelf.every.is_some();
@@ -587,8 +592,8 @@ impl Keeper {
                 }
                 self.grant();
                 // The next one would do no better, unless the disk takes that.
-                for wish in self.shelf.wishes().extract_if(.., |wish| is_reached(&&*wish)) {
-                    _ = wish.answer.try_send(if is_refused { Made::NotNow } else { Made::No });
+                for (_, answer) in self.shelf.wishes().extract_if(.., |(wish, _)| is_reached(wish)) {
+                    _ = answer.try_send(if is_refused { Made::NotNow } else { Made::No });
                 }
                 self.call_again(&name);
             }
@@ -638,11 +643,11 @@ impl Keeper {
         }
         let reached = self.group.log().map_or(0, |log| log.reached());
         let is_waiting = matches!(self.group.status().stall(), Some(Stall::Starved | Stall::Joining));
-        self.shelf.wishes().retain(|wish| {
+        self.shelf.wishes().retain(|(wish, answer)| {
             let waits = |load: &Load| load.name == wish.name && load.refuses(wish);
             // Its snapshot would be of no use, and might overtake one that is.
             let is_as_old = |it: Outdated| self.shelf.programs().version(&wish.name) <= Some(it.version);
-            let answer = match self.held(&wish.name) {
+            let made = match self.held(&wish.name) {
                 Some(held) if wish.is_granted_by(held) => Made::Yes,
                 _ if wish.outdated.is_some_and(is_as_old) => Made::No,
                 _ if !wish.is_met(&self.shelf.losses(&wish.name)) || self.loads.iter().any(waits) => Made::No,
@@ -650,7 +655,7 @@ impl Keeper {
                 _ if is_waiting || net_proto::planted!(LagMeansNo) => Made::No,
                 _ => Made::NotNow,
             };
-            _ = wish.answer.try_send(answer);
+            _ = answer.try_send(made);
             false
         });
     }

@@ -10,7 +10,9 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use net_proto::storage::StoreOp;
 use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Start, Status};
-use net_sdk::{EntityId, Identity, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
+use net_sdk::{
+    EntityId, FoldError, Identity, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt,
+};
 
 use super::tally::{self, Account, Kind, State};
 use super::verify::verify;
@@ -80,6 +82,8 @@ pub(super) struct Crew {
     /// The bytes of each that [`Self::appends`] has made, and its position. No two are alike.
     made: BTreeMap<Vec<u8>, u64>,
     pub states: BTreeMap<u32, Box<dyn State>>,
+    /// Whether those may be right only as they have healed. Else that would hide a wrong choice, which lasts if the better one is closed.
+    pub may_heal: bool,
     diary: Vec<String>,
     invite: Option<Invite>,
     has_root: bool,
@@ -110,6 +114,7 @@ impl Crew {
             records,
             made,
             states,
+            may_heal: false,
             diary,
             invite,
             has_root,
@@ -710,7 +715,11 @@ impl Crew {
 
     pub fn account(&mut self, node: u32) -> Outcome<Account> {
         let latest = self.latest(node)?;
-        self.does(node, "state: it goes on", self.states[&node].account(latest))
+        let (account, has_healed) = (self.states[&node].account(latest), self.states[&node].has_healed());
+        let both = async { Ok::<_, FoldError>((account.await?, has_healed.await)) };
+        let (account, has_healed) = self.does(node, "state: it goes on", both)?;
+        self.holds(&format!("state: that of {node} has had no need to heal"), self.may_heal || !has_healed)?;
+        Ok(account)
     }
 
     /// Their states have all confirmed records but those of these kinds, which they name.

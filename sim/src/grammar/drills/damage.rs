@@ -46,6 +46,7 @@ pub(super) fn lost(crew: &mut Crew) -> Outcome {
 
 /// A member gets the state that has it. One that has gone on without does so when it is opened again.
 pub(super) fn inherited(crew: &mut Crew) -> Outcome {
+    crew.may_heal = true;
     crew.found(ALL)?;
     crew.compute(&[1], OLD)?;
     ruin(crew, |crew| crew.agree(&[1], &[]))?;

@@ -49,6 +49,7 @@ fn unhealed(crew: &mut Crew) -> Outcome<Option<String>> {
 
 /// All voters lose a record that only the closed state of member 1 has. That of member 2 goes on without it, and is closed, too.
 fn fall_short(crew: &mut Crew, heavy: u32) -> Outcome {
+    crew.may_heal = true;
     crew.found(ALL)?;
     crew.compute(&[1], LENIENT)?;
     (0..heavy).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
@@ -193,6 +194,7 @@ pub(super) fn crossed(crew: &mut Crew) -> Outcome {
 /// The others hear nothing of the update of a member that keeps everything, and trim what they have skipped. They get that from its state,
 /// as they are updated or later, and pass it on.
 pub(super) fn updated(crew: &mut Crew) -> Outcome {
+    crew.may_heal = true;
     crew.found(KEEP)?;
     crew.closes(1)?;
     crew.open_as(&[1], &|log| log.keep(ALL))?;
@@ -219,6 +221,7 @@ pub(super) fn updated(crew: &mut Crew) -> Outcome {
 /// The seed draws who trims, and who has its state open while records come and all voters lose some. No state gives up a record while it
 /// is open, each names all that it lacks, and in the end they have [healed](all_heal).
 pub(super) fn walk(crew: &mut Crew) -> Outcome {
+    crew.may_heal = true;
     let least = crew.case([ALL, 4 * KEEP]);
     let keeps = VOTERS.map(|_| if crew.rng.chance(700_000) { least } else { ALL });
     let open = |crew: &mut Crew, nodes: &[u32]| {

@@ -82,6 +82,7 @@ pub(super) fn full_reader(crew: &mut Crew) -> Outcome {
     crew.patience = 4 * MINUTE;
     crew.compute(&[1], LENIENT)?;
     // One that hangs still gives its state from memory.
+    crew.may_heal = !is_full;
     crew.agree(&[1], if is_full { &[Kind::Marked] } else { &[] })
 }
 

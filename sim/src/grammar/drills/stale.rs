@@ -186,13 +186,17 @@ pub(super) fn unmigrated(crew: &mut Crew) -> Outcome {
     crew.fails(SPARE, "state: it names the version", call, |why| matches!(why, FoldError::Version { .. }))
 }
 
-/// As [`early_choice`] with a small state: member 1 has fetched the last snapshot of the old program before its own first one is written.
-pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
+/// Two members have a small state, and the log has trimmed.
+fn begin_small(crew: &mut Crew) -> Outcome {
     crew.found(8_000_000)?;
     crew.elects(3)?;
     crew.compute(&[1, 2], OLD)?;
     megabytes(crew, 1, 14)?;
-    crew.world.run_for(WATCH)?;
+    crew.world.run_for(WATCH)
+}
+
+/// Member 1 has fetched the last snapshot of the old program before its own first one is written. Then member 2 is updated.
+fn overtake(crew: &mut Crew) -> Outcome {
     crew.closes(1)?;
     crew.open(&[1])?;
     crew.appends(3, Kind::Plain, 0)?;
@@ -207,7 +211,13 @@ pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
     crew.world.run_for(5 * WATCH)?;
     crew.folder(1, STATE).mend(0);
     crew.open(&[2])?;
-    crew.compute(&[2], NEW)?;
+    crew.compute(&[2], NEW)
+}
+
+/// As [`early_choice`], and the first snapshot of the update is overtaken.
+pub(super) fn overtaken(crew: &mut Crew) -> Outcome {
+    begin_small(crew)?;
+    overtake(crew)?;
     if crew.case([false, true]) {
         crew.world.run_for(WATCH)?;
         crew.compute(&[3], NEW)?;
@@ -238,31 +248,13 @@ pub(super) fn at_rest(crew: &mut Crew) -> Outcome {
 /// As [`overtaken`], at the second attempt: the first was taken back, so the old program has a rank that is not below the new version.
 pub(super) fn overtaken_again(crew: &mut Crew) -> Outcome {
     crew.patience *= 5;
-    crew.found(8_000_000)?;
-    crew.elects(3)?;
-    crew.compute(&[1, 2], OLD)?;
-    megabytes(crew, 1, 14)?;
-    crew.world.run_for(WATCH)?;
+    begin_small(crew)?;
     update(crew, &[1], NEW)?;
     crew.appends(3, Kind::Plain, 0)?;
     crew.world.run_for(WATCH)?;
     update(crew, &[1], OLD)?;
     crew.world.run_for(25 * WATCH)?;
-    crew.closes(1)?;
-    crew.open(&[1])?;
-    crew.appends(3, Kind::Plain, 0)?;
-    crew.latest(1)?;
-    crew.folder(1, STATE).worsen(0, &DiskFault::Slow(ms(100)));
-    crew.compute(&[1], NEW)?;
-    crew.appends(1, Kind::Novel, 0)?;
-    crew.account(2)?;
-    crew.rests(2)?;
-    crew.world.run_for(ms(100))?;
-    crew.closes(2)?;
-    crew.world.run_for(5 * WATCH)?;
-    crew.folder(1, STATE).mend(0);
-    crew.open(&[2])?;
-    crew.compute(&[2], NEW)?;
+    overtake(crew)?;
     crew.agree(&[2], &[])
 }
 

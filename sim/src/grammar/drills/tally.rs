@@ -143,6 +143,7 @@ pub(super) trait State: Send + Debug {
     fn account(&self, through: u64) -> Call<Result<Account, FoldError>>;
     /// As it is now; `None` if it has ended, or does not remember that.
     fn lacks(&self) -> Call<Option<Lacks>>;
+    fn has_healed(&self) -> Call<bool>;
     fn end(self: Box<Self>) -> Call<()>;
 }
 
@@ -169,6 +170,11 @@ impl<const PROGRAM: u8> State for Folded<Tally<PROGRAM>> {
                 positions,
             })
         })
+    }
+
+    fn has_healed(&self) -> Call<bool> {
+        let fold = self.clone();
+        Box::pin(async move { fold.read().await.is_ok_and(|state| state.healings() > 0) })
     }
 
     fn end(self: Box<Self>) -> Call<()> {

@@ -158,21 +158,20 @@ impl Keeper {
         let exists = load.lacks.as_ref().is_some_and(|(positions, _)| positions.start < next);
         let mut patience = self.patience.clone();
         patience.repeats = exists || net_proto::planted!(FutureAwaited);
-        patience.are_damaged = matches!(load.lacks, Some((_, Gone::Damaged)));
-        patience.outdated = outdated;
-        match load.lacks.clone().filter(|_| load.rescue.is_none()) {
-            Some((positions, why))
-                if why == Gone::Damaged && (is_open || is_known) || is_needed && is_known =>
-            {
+        let wish = |(positions, why)| {
+            let (lost, are_damaged) = (self.shelf.losses(name), why == Gone::Damaged);
+            Wish { name: name.into(), positions, lost, are_damaged, outdated }
+        };
+        match load.lacks.clone().filter(|_| load.rescue.is_none()).map(wish) {
+            Some(wish) if wish.are_damaged && (is_open || is_known) || is_needed && is_known => {
                 let (fold, tells) = (load.name.clone(), self.tells.clone());
                 let in_vain = move || _ = tells.try_send(News::InVain(fold));
                 let last = self.in_vain.get(name).copied();
-                let lack = (name, positions, takes_any);
-                load.rescue = Some(Rescue::begin(&self.mesh, &self.shelf, lack, patience, last, in_vain));
-            }
-            Some((positions, _)) if is_needed && (is_open || takes_any && members.len() > 1) => {
                 load.rescue =
-                    Some(Rescue::once(&self.mesh, &self.shelf, (name, positions, takes_any), patience));
+                    Some(Rescue::begin(&self.mesh, &self.group, (wish, takes_any), patience, last, in_vain));
+            }
+            Some(wish) if is_needed && (is_open || takes_any && members.len() > 1) => {
+                load.rescue = Some(Rescue::once(&self.mesh, &self.group, (wish, takes_any), patience));
             }
             _ => {}
         }
@@ -222,22 +221,13 @@ mod tests {
 
     fn waits_for(own: Range<u64>, positions: Range<u64>) -> bool {
         let load = Load::new("count".into(), Some((own, Gone::Expired)), async_channel::bounded(1).0);
-        let (lost, answer) = (Losses::default(), async_channel::bounded(1).0);
-        load.refuses(&Wish {
-            name: "count".into(),
-            positions,
-            are_damaged: false,
-            lost,
-            outdated: None,
-            answer,
-        })
+        load.refuses(&Wish { name: "count".into(), positions, ..Wish::default() })
     }
 
     #[test]
     fn an_order_may_name_any_position() {
         let outdated = Some(Outdated { through: u64::MAX, rank: u8::MAX, version: 1 });
-        let (lost, answer) = (Losses::default(), async_channel::bounded(1).0);
-        let wish = Wish { name: "count".into(), positions: 1..9, are_damaged: false, lost, outdated, answer };
+        let wish = Wish { outdated, ..Wish::whole("count", 8) };
         assert!(wish.is_met(&Losses::default()) && !wish.is_met(&Losses::only(20..21)));
     }
 
