@@ -547,6 +547,8 @@ fn but_not_if_that_costs_it_another_record() {
     all.open(1..3, |log| log.learner());
     all.run_for(secs(15));
     let short = fold::<Tally<true>>(&mut all, 1).unwrap();
+    // It has just looked for a state to heal from, and does not again for a minute.
+    all.run_for(secs(65));
     let whole = fold::<Tally<true>>(&mut all, 0).unwrap();
     let new = fold::<Tally<true>>(&mut all, 2).unwrap();
     let log = all.log(0);
