@@ -27,6 +27,9 @@ const CROWD: usize = 512;
 /// Whenever so many more are closed, they are [in doubt](Offers::closed_in_doubt).
 const CLOSINGS: usize = CROWD / 16;
 
+/// What [no tag can have](can_tell), for messages.
+pub(crate) const UNTOLD: &str = "`=`, `\"`, `\\` and control characters";
+
 /// What is offered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum What {
@@ -232,6 +235,9 @@ impl Offers {
 
     /// What has this name and number begins, or ends. Whether the mesh is told of all.
     pub(crate) fn change(&self, name: &str, number: u64, begins: bool) -> bool {
+        if begins && !can_tell(name) {
+            tracing::warn!(%name, "no tag can have this name, so only nodes that are connected find it: leave out {UNTOLD}");
+        }
         self.say(|said| {
             let key = (String::from(name), number);
             _ = if begins { said.names.insert(key, None) } else { said.names.remove(&key) };
@@ -345,6 +351,11 @@ impl Offers {
         }
         said.waiting.is_empty()
     }
+}
+
+/// Whether a tag can have this name. What rests on being found refuses all others.
+pub(crate) fn can_tell(name: &str) -> bool {
+    tell(caps(), "", REPLICA, name, None).check().is_ok()
 }
 
 /// Adds what is said of one name to those who bear `to`, or to all.

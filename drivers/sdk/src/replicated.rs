@@ -57,7 +57,7 @@ const ASKED: usize = 32;
 
 impl Mesh {
     /// A log that this node keeps together with all others that open the same name. The node needs a
-    /// [directory](crate::MeshBuilder::dir).
+    /// [directory](crate::MeshBuilder::dir). A name has 1 to 64 bytes, without `*`, `=`, `"`, `\` and control characters.
     ///
     /// ```no_run
     /// # async fn run(mesh: net_sdk::Mesh) -> net_sdk::Result<()> {
@@ -289,10 +289,10 @@ impl ReplicatedLogBuilder {
             settings;
         let node = &mesh.inner;
         let refuse = |why: String| refused(&name, why);
-        if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
-            let len = name.len();
+        if !(1..=MAX_NAME).contains(&name.len()) || name.contains('*') || !offers::can_tell(&name) {
+            let (len, untold) = (name.len(), offers::UNTOLD);
             return Err(refuse(format!(
-                "a name has 1 to {MAX_NAME} bytes, no `*` and no control characters; this one has {len} bytes"
+                "a name has 1 to {MAX_NAME} bytes, without `*`, {untold}; this one has {len} bytes"
             )));
         }
         let dir = node
@@ -407,7 +407,7 @@ async fn tend(
         let mut changes = mesh.watch_offer(&node.replicas, &name);
         let mut ties = BTreeMap::new();
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
-        let (mut strangers, mut is_outnumbered) = (BTreeSet::new(), false);
+        let (mut strangers, mut is_outnumbered, mut lacks_tag) = (BTreeSet::new(), false, false);
         // Named voters are each other's witnesses.
         let mut witnessed =
             named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead, !is_learner)));
@@ -423,14 +423,18 @@ async fn tend(
                 (witnessed, rivals) = (None, BTreeSet::new());
             }
             rivals.retain(|id| founding::is_untold(&mesh, &name, &dead, *id));
-            let is_told = match (has_copy.replace(status.log.is_some()), status.log) {
+            let had_copy = has_copy.replace(status.log.is_some());
+            _ = match (had_copy, status.log) {
                 (None, None) if is_learner => node.replicas.mark(&name, number, 0),
                 (None, None) => node.replicas.change(&name, number, true),
                 (None | Some(false), Some(_)) => node.replicas.mark(&name, number, 1),
                 _ => true,
             };
-            if !is_told {
-                tracing::warn!(log = %name, "not all replicated logs of this node fit into its tags: use shorter names, or name their voters");
+            if had_copy != has_copy || lacks_tag && status.log.is_none() {
+                let has_warned = std::mem::replace(&mut lacks_tag, founding::lacks_tag(&mesh, &name).await);
+                if lacks_tag && !has_warned {
+                    tracing::warn!(log = %name, "this node has no tag left for a replicated log, so it founds that only with named voters: name them on all nodes, or have it offer less");
+                }
             }
             if let Some(leader) = status.leader.filter(|leader| led.replace(*leader) != Some(*leader)) {
                 node.hub.tell(&Notice::Leader(name.clone(), leader, status.term));
@@ -477,7 +481,8 @@ async fn tend(
                     .extend(node.hub.peers().iter().map(|peer| peer.entity).filter(may_have_it).take(ASKED));
             }
             group.want(wanted);
-            if news.is_none() && witnessed.is_none() {
+            // Only its tag keeps others from founding a second log while this node is away.
+            if news.is_none() && witnessed.is_none() && !(lacks_tag && named.is_empty()) {
                 shown.retain(|id| rivals.contains(id) || !founding::only_reads(&mesh, &name, *id));
                 group.show(shown, blank);
             }

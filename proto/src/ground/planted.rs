@@ -297,6 +297,7 @@ bugs! {
     StaleFinal: "a state does without trimmed records as the snapshot on its disk is of a program long gone",
     AheadIsNone: "a state hears that there is no snapshot, as its copy has not caught up with that",
     UpdateOvertaken: "an update passes on no snapshot, if the last one of an old program has overtaken its first",
+    RefusedTagTrusted: "a node founds a log by number though it has no tag left to tell of that",
     NeverHealed: "a state stays without records though another member has one with them open",
     HealedAtCost: "a state gives up a record that was lost after the snapshot from which it heals",
     HealedUnheld: "a copy trims the records behind the snapshot that its state fetches to heal",

@@ -152,9 +152,7 @@ impl ChannelError {
 pub(crate) fn check(names: &str) -> Result<(), ChannelError> {
     let star = names.find('*');
     let ends = star.is_none_or(|at| at + 1 == names.len() && (at == 0 || names[..at].ends_with('/')));
-    // Else the mesh could not be told.
-    let told = !names.contains(|c: char| c.is_control() || matches!(c, '=' | '"' | '\\'));
-    let fits = ends && told && (1..=MAX_NAME).contains(&names.len());
+    let fits = ends && (1..=MAX_NAME).contains(&names.len()) && crate::offers::can_tell(names);
     if fits { Ok(()) } else { Err(ChannelError::Names(names.into())) }
 }
 

@@ -80,13 +80,20 @@ impl Mesh {
     /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more: [`EventHost::failed`] tells.
     ///
     /// It is refused if reading, writing or hosting the name is guarded, or `hosting` lists who may, and every member may [`Host`](crate::Right::Host) the log, and so do
-    /// all that. Of a later guard only [`Self::logs_of`] and `net why` tell.
+    /// all that. Of a later guard only [`Self::logs_of`] and `net why` tell. So is a name with `=`, `"`, `\` or a control character.
     pub async fn host_events_on(
         &self,
         log: &ReplicatedLog,
         name: &str,
         hosting: Hosting,
     ) -> Result<EventHost> {
+        // Only by their tags do members find each other, and a second log with this name.
+        if !offers::can_tell(name) {
+            return Err(SdkError::Config(format!(
+                "`{name}` cannot be kept in a log: a name there has at most 64 bytes, without {}",
+                offers::UNTOLD
+            )));
+        }
         let has_list = hosting.readers != Access::Anyone || hosting.writers != Access::Anyone;
         if let Some(log) = log.gives_away(name).or_else(|| log.open_to_all().filter(|_| has_list)) {
             return Err(SdkError::Config(

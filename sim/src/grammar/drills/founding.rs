@@ -173,7 +173,7 @@ pub(super) fn bad_settings(crew: &mut Crew) -> Outcome {
     for count in [0, 8] {
         crew.fails(1, "refused: so many voters", log.clone().replicas(count).open(), is_of_members)?;
     }
-    for name in ["", "a*", "a\n", &"a".repeat(65)] {
+    for name in ["", "a*", "a\n", "a=b", "a\"", "a\\b", &"a".repeat(65)] {
         crew.fails(1, "refused: such a name", mesh.log(name).replicas(1).open(), |it| {
             matches!(it, LogError::Open { .. })
         })?;
@@ -182,6 +182,9 @@ pub(super) fn bad_settings(crew: &mut Crew) -> Outcome {
     let call = crew.builder(DESK)?.replicas(1).open();
     crew.fails(DESK, "refused: a node without a directory", call, |it| matches!(it, LogError::Open { .. }))?;
     crew.open_as(&[1], &|log| log.replicas(1))?;
+    let (node, log) = (mesh.clone(), crew.log(1));
+    let call = async move { node.host_events_on(&log, "a=b", Default::default()).await };
+    crew.fails(1, "refused: such a name of the bus", call, |it| it.to_string().contains("without `=`"))?;
     for voters in [vec![], vec![id, id], (1..=8).map(|node| crew.id(node)).collect()] {
         let (call, log) = (mesh.log("other").voters(voters.clone()).open(), crew.log(1));
         crew.fails(1, "refused: such voters", call, is_of_members)?;
@@ -275,4 +278,30 @@ pub(super) fn clients_first(crew: &mut Crew) -> Outcome {
     let calls = crew.begin_to_open(&[1], &|log| log.replicas(1))?;
     crew.open_as(&[2], &|log| log.replicas(1))?;
     crew.wait("one: a node that is cut off founds no second log", 3 * WATCH, &calls)
+}
+
+/// Its application has taken all tags, so nobody would know of its log while it is away. It founds one only when there is room, or if it is named.
+pub(super) fn untagged(crew: &mut Crew) -> Outcome {
+    VOTERS.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
+    let (mesh, id) = (crew.mesh(1)?, crew.id(1));
+    let channels = crew.on(1, "error: channels open", async move {
+        let mut all = Vec::new();
+        while let Ok(channel) = mesh.channel(&format!("{:x}", all.len())).open().await {
+            all.push(channel);
+        }
+        all
+    })?;
+    if crew.case([false, true]) {
+        return crew.open_as(&[1], &|log| log.voters([id]));
+    }
+    let calls = crew.begin_to_open(&[1], &|log| log.replicas(1))?;
+    crew.wait("one: a node founds no log of which it cannot tell", 3 * WATCH, &calls)?;
+    crew.on(1, "closed: channels are", async move { drop(channels) })?;
+    crew.patience = 2 * MINUTE;
+    crew.have_opened(&[1], &calls)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(5 * WATCH)?;
+    crew.cuts(1, true);
+    let calls = crew.begin_to_open(&[2], &|log| log.replicas(1))?;
+    crew.wait("one: nobody founds a log while its voter is cut off", 5 * WATCH, &calls)
 }

@@ -441,6 +441,7 @@ const ALL: &[(&str, Drill)] = &[
     ("each of two states lacks a record of the other one", healing::crossed),
     ("a walk of states that are closed while records are lost", healing::walk),
     ("an update comes while the only updated member is away", healing::updated),
+    ("a founder has no tag left", founding::untagged),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
