@@ -223,15 +223,19 @@ fn newest<F: Fold>(found: [Option<Snapshot>; 2], log: u64, last: u64) -> Result<
         ));
     }
     let (mut counts, mut newest) = ([None, None], None);
-    let newest_first = if through[0] > through[1] { [0, 1] } else { [1, 0] };
+    // A state that has healed may go no further than before.
+    let has_healed = matches!(&found, [Some(one), Some(other)] if one.progress.surpasses(&other.progress))
+        && !net_proto::planted!(HealedOnce);
+    let newest_first = if (through[0], has_healed) > (through[1], false) { [0, 1] } else { [1, 0] };
     for slot in newest_first {
         let Some(snapshot) = &found[slot] else { continue };
         let is_usable = if newest.is_none() {
-            newest = revive(&snapshot.state).map(|state| (state, snapshot.progress.clone()));
+            newest = revive(snapshot);
             newest.is_some()
         } else {
             // The older one is there for the case that the newer one is damaged later.
             Old(&snapshot.state).version() == F::VERSION
+                && !newest.as_ref().is_some_and(|(_, progress)| progress.surpasses(&snapshot.progress))
         };
         if is_usable {
             counts[slot] = through[slot];

@@ -70,7 +70,7 @@ use std::time::Duration;
 use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockReadGuardArc};
 pub use net_proto::fold::Skipped;
-use net_proto::fold::{Outcome, Progress};
+use net_proto::fold::{Outcome, Progress, Snapshot};
 use net_proto::identity::EntityId;
 use net_proto::replica::{MAX_FOLDS, SNAPSHOTS};
 use net_shell::log::record_value;
@@ -165,10 +165,14 @@ impl Old<'_> {
     }
 }
 
-/// The state in a snapshot of any version that this program reads.
-fn revive<F: Fold>(state: &[u8]) -> Option<F> {
-    let old = Old(state);
-    if old.version() == F::VERSION { old.read() } else { F::migrate(old) }
+/// The state in a snapshot of any version that this program reads, and how far it goes.
+fn revive<F: Fold>(snapshot: &Snapshot) -> Option<(F, Progress)> {
+    let (old, mut progress) = (Old(&snapshot.state), snapshot.progress.clone());
+    if old.version() == F::VERSION {
+        return Some((old.read()?, progress));
+    }
+    progress.migrate();
+    Some((F::migrate(old)?, progress))
 }
 
 /// Why there is no such state.
@@ -327,7 +331,7 @@ type Lock<F> = Arc<RwLock<Held<F>>>;
 struct News<F> {
     /// What readers get; `None` while it is computed.
     now: Option<Lock<F>>,
-    /// It is short, and has not yet looked whether another member has those records.
+    /// It is short, and has not yet looked whether another member has those records; or it writes what it has found.
     may_heal: bool,
     /// Why nothing more will come.
     end: Option<FoldError>,
@@ -392,7 +396,7 @@ impl<F> Shared<F> {
         self.after(0).await
     }
 
-    /// Waits until a state that is short has looked for a better one.
+    /// Waits until a state that is short has looked for a better one, and has tried to write that.
     async fn has_looked(&self) {
         loop {
             let (_, end, told) = self.look();

@@ -180,8 +180,8 @@ async fn is_successor<F: Fold>(snapshot: &Snapshot, old: u8) -> bool {
     if version <= old || version >= F::VERSION || net_proto::planted!(VersionLeftOut) {
         return version == F::VERSION;
     }
-    let state = snapshot.state.clone();
-    rt::blocking(move || revive::<F>(&state).is_some()).await.unwrap_or(false)
+    let snapshot = snapshot.clone();
+    rt::blocking(move || revive::<F>(&snapshot).is_some()).await.unwrap_or(false)
 }
 
 /// Whether the copy comes as far as a snapshot `through` this position: no state is ahead of its log, and what that snapshot has skipped may be among the records

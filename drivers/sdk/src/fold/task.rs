@@ -66,6 +66,13 @@ struct Saving {
     written: rt::Task<Result<Durable, FoldError>>,
 }
 
+/// A copy of the state, which stands in for a snapshot after a panic until a later one is durable.
+struct Interim<F> {
+    state: Lock<F>,
+    through: u64,
+    is_halfway: bool,
+}
+
 /// What else became of a snapshot that is written.
 struct Durable {
     /// False: the one for other members was not taken.
@@ -121,13 +128,13 @@ pub(super) struct Task<F: Fold> {
     /// The state has some of the records that were appended together. A copy that is recovered may go on from a snapshot alone, so none of a
     /// replicated log ends there.
     is_halfway: bool,
-    /// So after a panic among those, this copy stands in for one until the next begins.
-    interim: Option<Lock<F>>,
+    /// There is one after a panic among those, and after the state has healed.
+    interim: Option<Interim<F>>,
     /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
     is_updated: bool,
     /// The newest snapshot of another version that it has come across. If it does not go on from that, it cannot read it.
     foreign: Option<super::restored::Label>,
-    /// Its files may have the state of an update that was taken back, or one from before it has healed. It must not go on from those again.
+    /// Its other file may have the state of an update that was taken back, or one from before it has healed. It should not go on from that again.
     has_abandoned: bool,
     healing: Healing<F>,
     /// It was told that the state lacks records which could not be read.
@@ -186,7 +193,7 @@ impl<F: Fold> Task<F> {
             is_updated: false,
             foreign: None,
             has_abandoned: false,
-            healing: Healing::default(),
+            healing: Healing::new(),
             has_warned: false,
             waited: Duration::ZERO,
             panics: BTreeMap::new(),
@@ -247,7 +254,7 @@ impl<F: Fold> Task<F> {
         loop {
             if !is_shown && through >= until {
                 is_shown = true;
-                let may_heal = self.healing.is_wanted();
+                let may_heal = self.healing.is_wanted;
                 self.shared.tell(|news| (news.now, news.may_heal) = (Some(self.now.clone()), may_heal));
             }
             if self.life.is_closed() {
@@ -352,7 +359,7 @@ impl<F: Fold> Task<F> {
                 if self.is_due() {
                     self.save().await;
                 } else if self.is_halfway && self.panics.contains_key(&through) {
-                    self.interim = copy(&self.now).await.ok();
+                    self.keep_interim(through).await;
                 }
                 if through < self.shared.log.last() {
                     give_way().await;
@@ -364,9 +371,10 @@ impl<F: Fold> Task<F> {
     /// The state to go on from: that of the newest snapshot, or the one before the first record.
     async fn load(&mut self) -> Result<Progress, FoldError> {
         self.settle().await;
-        (self.pace, self.is_halfway) = (Pace::default(), self.interim.is_some());
-        if let Some(interim) = self.interim.take() {
-            (self.now, self.again) = (interim, None);
+        (self.pace, self.is_halfway) = (Pace::default(), false);
+        if let Some(interim) = &self.interim {
+            self.now = copy(&interim.state).await.map_err(|rt::Gone| LogError::Closed)?;
+            (self.is_halfway, self.again) = (interim.is_halfway, None);
             self.pace.hurry();
         } else if let Some(folder) = &self.folder {
             let log = &self.shared.log;
@@ -395,6 +403,12 @@ impl<F: Fold> Task<F> {
         self.tell_losses(&progress);
         self.heal_anew(&progress);
         Ok(progress)
+    }
+
+    /// A panic takes the state back no further than it is now, `through` this position.
+    async fn keep_interim(&mut self, through: u64) {
+        let is_halfway = self.is_halfway;
+        self.interim = copy(&self.now).await.ok().map(|state| Interim { state, through, is_halfway });
     }
 
     /// Says once that the state may differ from those of other members, whichever program it was that could not read a record.
@@ -535,7 +549,7 @@ impl<F: Fold> Task<F> {
     /// Begins to write a snapshot. No record is applied while the state is encoded.
     async fn save(&mut self) {
         // Should the state not be fit for one, the next is due as late as after any other.
-        (self.pace, self.again, self.interim) = (Pace::after(0), None, None);
+        (self.pace, self.again) = (Pace::after(0), None);
         let Some(folder) = self.folder.clone() else {
             if let Ok(kept) = copy(&self.now).await {
                 let next = kept.read_arc().await.progress.next();
@@ -572,14 +586,15 @@ impl<F: Fold> Task<F> {
         let may_be_foreign = self.foreign.is_some() && self.slots.hold() <= 1;
         let is_doubled = is_rare && !may_be_foreign && room >= both + passed_on;
         let slot = (fits || self.slots != Slots::default()).then(|| self.slots.begin());
-        let passed_over = self.healing.passed_over;
+        let passed_over = shelf.as_ref().and_then(|shelf| self.healing.passed_over(shelf)).cloned();
         let written = rt::spawn(async move {
             let mut offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
             let second = slot.filter(|_| is_doubled).map(|slot| (1 - slot, bytes.clone()));
             let mut durable = Durable { is_offered: true, is_surpassed: false, is_in_both: None };
             let pass_on = async |durable: &mut Durable, (shelf, snapshot): (Shelf, Snapshot)| {
-                durable.is_surpassed = heal::is_surpassed::<F>(&shelf, &snapshot.progress, passed_over).await;
+                durable.is_surpassed =
+                    heal::is_surpassed::<F>(&shelf, &snapshot.progress, passed_over.as_ref()).await;
                 durable.is_offered = !durable.is_surpassed && shelf.offer(F::NAME, snapshot, false).await;
             };
             // Its own folder may fail or hang, and a member that waits for this would then go on without records.
@@ -616,6 +631,9 @@ impl<F: Fold> Task<F> {
     /// Once a snapshot is durable, the log need not keep what is in both.
     fn saved(&mut self, result: Written) {
         let Some(Saving { slot, fits, through, is_abandoned, .. }) = self.saving.take() else { return };
+        if !is_abandoned && mem::take(&mut self.healing.is_unwritten) {
+            self.shared.tell(|news| news.may_heal = false);
+        }
         match result {
             Ok(Ok(Durable { is_offered, is_surpassed, is_in_both })) => {
                 if is_surpassed {
@@ -628,12 +646,13 @@ impl<F: Fold> Task<F> {
                         self.slots.written(1 - slot, through);
                     }
                     self.slots.written(slot, through);
-                    if !is_abandoned && mem::take(&mut self.has_abandoned) && !net_proto::planted!(HealedOnce)
-                    {
+                    if !is_abandoned && mem::take(&mut self.has_abandoned) {
                         self.slots.discard(1 - slot);
                         self.pace.hurry();
                     }
                 }
+                self.interim
+                    .take_if(|it| !is_abandoned && it.through <= through && (slot.is_some() || is_offered));
                 // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
                 let is_short = !fits && (slot.is_some() || is_offered)
                     || self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());

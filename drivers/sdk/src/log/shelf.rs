@@ -121,6 +121,8 @@ pub(crate) struct Shelf {
     pub handles: Arc<Mutex<Vec<Weak<str>>>>,
     /// Held by who compares a state, as that takes a copy of it.
     pub comparing: Arc<async_lock::Mutex<()>>,
+    /// Held by who gives a state to another member, for the same reason.
+    pub giving: Arc<async_lock::Semaphore>,
     /// The versions of the folds.
     pub programs: Arc<Mutex<Programs>>,
     /// Bytes of the snapshots that this copy holds, of all folds.

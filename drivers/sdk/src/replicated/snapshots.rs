@@ -58,6 +58,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         open,
         handles,
         comparing,
+        giving: async_lock::Semaphore::new(states::AT_ONCE).into(),
         programs,
         bytes,
         round,
@@ -619,6 +620,7 @@ impl Keeper {
         };
         let saved = Saved { through, form: Form::Blob { version, id: list.id() }, ..Saved::empty(&name) };
         if !self.is_better(&saved) {
+            self.break_tie(&name, &origin);
             return Ok(());
         }
         if net_proto::planted!(SnapshotGoesFirst)
@@ -633,6 +635,17 @@ impl Keeper {
         self.replace(saved, Some(list)).await;
         self.origins.insert(name, origin);
         Ok(())
+    }
+
+    /// Members choose between two snapshots of one position by their ids. If a shorter one has won, a record that no reader sees lets the next one go further.
+    fn break_tie(&self, name: &str, new: &Origin) {
+        let is_tied =
+            |held: &&Origin| (held.version, held.progress.through()) == (new.version, new.progress.through());
+        let held = self.origins.get(name).filter(is_tied).filter(|_| !net_proto::planted!(TieByHash));
+        if held.is_some_and(|held| new.progress.surpasses(&held.progress)) {
+            let (shelf, name) = (self.shelf.clone(), name.to_string());
+            drop(rt::spawn(async move { shelf.group.barrier().await.map(|_| shelf.call_for(&name, true)) }));
+        }
     }
 
     /// Answers the wishes for which no snapshot is to be made now. A fold that waits for records itself says no, and so does a copy: else two

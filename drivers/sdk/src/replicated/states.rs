@@ -16,6 +16,8 @@ use crate::{Items, Mesh, Refused, rt};
 
 /// The service of each node that has opened a replicated log. Its items are the pieces of a snapshot.
 pub(super) const SERVICE: &str = "net/log/state";
+/// A copy gives so many states at a time.
+pub(super) const AT_ONCE: usize = 2;
 /// Bytes of a piece, at most.
 const PIECE: usize = 64 << 10;
 /// So long a member may take for the next piece of a head,
@@ -29,6 +31,8 @@ pub(super) async fn give(log: ReplicatedLog, fold: &str, part: Part, items: Item
     let is_member = status.members.iter().any(|it| it.node == caller) && !status.strangers.contains(&caller);
     let number = status.log.filter(|_| is_member).ok_or_else(Refused::not_allowed)?;
     let source = log.follower(fold).as_ref().and_then(source_of);
+    let places = log.shelf().filter(|_| part == Part::All).map(|shelf| &shelf.giving);
+    let _place = places.map(|it| it.try_acquire_arc().ok_or_else(Refused::busy)).transpose()?;
     // Nothing is to stay open for this.
     drop(log);
     let bytes = async move {

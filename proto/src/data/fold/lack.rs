@@ -65,15 +65,23 @@ impl Progress {
     }
 
     /// Whether this state has seen all records that the `other` one has, and one more at least, as far as both have come. In doubt it has not.
+    /// Nor if another version has refused a record for it that the other one has applied.
     ///
-    /// Among states that go equally far this is a strict partial order. So if each goes on from any that surpasses it, that comes to an end.
+    /// Among states that go equally far there is no circle of such steps. So if each goes on from any that surpasses it, that comes to an end.
     pub fn surpasses(&self, other: &Self) -> bool {
         let end = self.through.min(other.through).saturating_add(1);
         let common = |it: Range<u64>| it.start..it.end.min(end);
         let perhaps = Vec::from_iter(self.unseen().map(|it| common(it.positions.clone())));
         let surely = other.unseen().flat_map(parts).filter_map(|(it, is_sure)| is_sure.then_some(it));
         let surely = Vec::from_iter(surely.map(common));
-        !self.may_have_forgotten_lacks() && are_among(&perhaps, &surely) && !are_among(&surely, &perhaps)
+        let is_applied =
+            |it: &Skipped| other.outcomes(it.positions.clone()).any(|(_, it)| it == Outcome::Applied);
+        let costs =
+            self.skipped().any(|it| it.is_inherited() && is_applied(it)) && !planted!(HealedByRefusals);
+        !costs
+            && !self.may_have_forgotten_lacks()
+            && are_among(&perhaps, &surely)
+            && !are_among(&surely, &perhaps)
     }
 
     fn unseen(&self) -> impl Iterator<Item = &Skipped> {
@@ -199,6 +207,16 @@ mod tests {
                 assert_eq!(own.surpasses(other), due, "{turns:?} beside {others:?}");
             }
         }
+    }
+
+    #[test]
+    fn what_another_version_has_refused_is_a_cost() {
+        let mut migrated = progress(&[Applied, Refused, Applied]);
+        assert!(migrated.surpasses(&progress(&[Lost, Applied, Applied])), "it may refuse that for the first");
+        (0..2).for_each(|_| migrated.migrate());
+        assert_eq!(migrated.outcome(2), Outcome::Skipped("another version has refused it: bad".into()));
+        assert!(!migrated.is_short() && !migrated.surpasses(&progress(&[Lost, Applied, Applied])));
+        assert!(migrated.surpasses(&progress(&[Lost, Refused, Applied])));
     }
 
     #[test]

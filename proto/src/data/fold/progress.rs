@@ -18,6 +18,8 @@ const BETWEEN: u64 = 64 << 20;
 const HIDDEN: u64 = 128;
 /// The reason of a range that stands for several unreadable ones, and so has records between them that may be in the state.
 const MERGED: &str = "it cannot be read: the first and the last of these, and perhaps others between them";
+/// How the reason begins for a record that was refused before the state was [migrated](Progress::migrate).
+const INHERITED: &str = "another version has refused it: ";
 /// The reasons that a log gives for records which it does not have any more. Snapshots have these words, so they cannot change.
 const LOST: [&str; 2] = ["removed to make room", "damaged on the disk"];
 
@@ -46,9 +48,14 @@ impl Skipped {
         LOST.contains(&self.why.as_str())
     }
 
-    /// Whether `apply` had them, and refused them or panicked. Then no state of the same version has them.
+    /// Whether `apply` had them, and refused them or panicked.
     pub fn is_refused(&self) -> bool {
         !self.is_unreadable() && !self.is_lost()
+    }
+
+    /// Whether that was the `apply` of another version, so a state of this one may have them.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.why.starts_with(INHERITED)
     }
 
     /// Whether all of them were skipped. Else it stands for several ranges, and only its first and its last record are sure to be.
@@ -110,6 +117,13 @@ impl Progress {
         }
         if self.skipped.len() > MAX_SKIPPED {
             self.forget_one();
+        }
+    }
+
+    /// Another version goes on from this state. The reasons say so for what was refused until now.
+    pub fn migrate(&mut self) {
+        for skipped in self.skipped.iter_mut().filter(|it| it.is_refused() && !it.is_inherited()) {
+            skipped.why = shorten(&[INHERITED, &skipped.why].concat()).into();
         }
     }
 

@@ -6,13 +6,16 @@ use std::sync::mpsc::channel;
 use net_sdk::log::WhenFull;
 use net_sdk::{FoldError, rt};
 
-use super::crew::{ALL, Crew, KEEP, LARGE, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::crew::{
+    ALL, Crew, DESK, KEEP, LARGE, LOG, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
 use super::damage::ruin;
 use super::gaps::{all_lose, apart};
-use super::tally::{self, Kind, LENIENT, Lacks, NEW, OLD, Tally};
+use super::tally::{self, Kind, LENIENT, Lacks, NEW, NEW_LENIENT, OLD, PATCHED, Tally};
 use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::grammar::work::{magnitude, ms};
+use crate::plan::DiskFault;
 
 const STEPS: usize = 16;
 
@@ -60,16 +63,20 @@ fn fall_short(crew: &mut Crew, heavy: u32) -> Outcome {
     crew.rests(2)
 }
 
-/// The log rests, so the state changes without going further. Its watchers hear of that, and both of its files have the new one.
-pub(super) fn later(crew: &mut Crew) -> Outcome {
-    fall_short(crew, 0)?;
-    // Either file may be the one that was written last.
-    for _ in 0..crew.case([1, 2]) {
+/// Either file of the short state is the one that was written last.
+fn either_file(crew: &mut Crew) -> Outcome {
+    (0..crew.case([1, 2])).try_for_each(|_| {
         crew.compute(&[2], LENIENT)?;
         crew.appends(1, Kind::Plain, 0)?;
         crew.account(2)?;
-        crew.rests(2)?;
-    }
+        crew.rests(2)
+    })
+}
+
+/// The log rests, so the state changes without going further. Its watchers hear of that, and both of its files have the new one.
+pub(super) fn later(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 0)?;
+    either_file(crew)?;
     let (log, (sender, answers)) = (crew.log(2), channel());
     let fold = crew.does(2, "state: it opens", async move { log.fold::<Tally<LENIENT>>().await })?;
     let [mut watch, each] = [(); 2].map(|()| fold.watch(|it| it.applied.len()));
@@ -189,6 +196,154 @@ pub(super) fn crossed(crew: &mut Crew) -> Outcome {
     crew.trim(&[2])?;
     crew.agree(&[2], &[Kind::Marked])?;
     crew.agree(crew.states.contains_key(&1).then_some(1).as_slice(), &[Kind::Heavy])
+}
+
+/// Only a voter that is away has a record behind that snapshot. It waits for that, and so do its own snapshots.
+pub(super) fn delayed(crew: &mut Crew) -> Outcome {
+    leaves_snapshot(crew)?;
+    apart(crew, &[Kind::Plain, Kind::Heavy, Kind::Plain, Kind::Plain])?;
+    crew.account(2)?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    [1, 2].into_iter().try_for_each(|node| crew.damages(node, &Kind::Heavy.record(0)))?;
+    crew.open(&[1, 2])?;
+    trims(crew, 2)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.floods(2)?;
+    crew.world.run_for(MINUTE)?;
+    if crew.case([false, true]) {
+        // But not for ever.
+        crew.world.run_for(10 * MINUTE)?;
+        return crew.trim(&[2]);
+    }
+    crew.open(&[3])?;
+    crew.world.run_for(MINUTE + 4 * WATCH)?;
+    crew.agree(&[2], &[])
+}
+
+/// The state with the lost record is migrated from one that has refused others, before or behind that. The short one has applied those.
+pub(super) fn refusals(crew: &mut Crew) -> Outcome {
+    let is_before = crew.case([true, false]);
+    let refused = |crew: &mut Crew, is_now: bool| apart(crew, if is_now { &[Kind::Bold] } else { &[] });
+    crew.found(ALL)?;
+    crew.compute(&[1], LENIENT)?;
+    refused(crew, is_before)?;
+    ruin(crew, |crew| refused(crew, !is_before).and_then(|()| crew.account(1).map(drop)))?;
+    [2, 1].into_iter().try_for_each(|node| crew.compute(&[node], NEW_LENIENT))?;
+    crew.world.run_for(MINUTE + WATCH)?;
+    crew.agree(&[2], &[Kind::Marked])?;
+    crew.rests(1)
+}
+
+/// Each second brings a record that only the other program of its version reads.
+pub(super) fn trickle(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([ALL, 1 << 20]);
+    crew.found(keep)?;
+    crew.compute(&[1], PATCHED)?;
+    let log = crew.log(2);
+    let fold = crew.does(2, "state: it opens", async move { log.fold::<Tally<OLD>>().await })?;
+    for _ in 0..60 {
+        crew.appends(1, Kind::Novel, 0)?;
+        crew.world.run_for(WATCH / 4)?;
+    }
+    let count =
+        crew.does(2, "state: it goes on", async move { fold.read().await.map(|it| it.healings()) })?;
+    crew.holds(&format!("healed: ever more seldom, and not {count} times"), (2..8).contains(&count))
+}
+
+/// The whole state is closed as soon as the other one has opened. Then that panics while its folder is full, or loses its power.
+pub(super) fn undone(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 0)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.world.run_for(WATCH)?;
+    let panics = crew.case([true, false]);
+    crew.folder(2, STATE).worsen(0, &if panics { DiskFault::Full } else { DiskFault::Slow(ms(200)) });
+    crew.compute(&[2], LENIENT)?;
+    if panics {
+        crew.rests(1)?;
+        (0..2).try_for_each(|_| crew.appends(1, Kind::Poison, 0).and_then(|_| crew.world.run_for(WATCH)))?;
+    } else {
+        crew.kills(2);
+        crew.rests(1)?;
+        crew.open(&[2])?;
+        crew.compute(&[2], LENIENT)?;
+    }
+    crew.folder(2, STATE).mend(0);
+    crew.agree(&[2], &[Kind::Poison])
+}
+
+/// It heals while a short snapshot of the same position is written, and is closed before both files have the new state.
+pub(super) fn closed(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 0)?;
+    either_file(crew)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.appends(1, Kind::Poison, 0)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, STATE).worsen(0, &DiskFault::Slow(ms(3_000)));
+    crew.patience = 3 * MINUTE;
+    crew.compute(&[2], LENIENT)?;
+    [2, 1].into_iter().try_for_each(|node| crew.rests(node))?;
+    crew.folder(2, STATE).mend(0);
+    crew.compute(&[2], LENIENT)?;
+    crew.agree(&[2], &[Kind::Poison])
+}
+
+/// The log rests, and the short state has passed on a snapshot of the position at which it heals. A third member gets the whole one.
+pub(super) fn tied(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 0)?;
+    trims(crew, 2)?;
+    crew.compute(&[2], LENIENT)?;
+    // For other ids.
+    (0..crew.case([1, 2])).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    crew.account(2)?;
+    crew.rests(2)?;
+    crew.world.run_for(WATCH)?;
+    [2, 1].into_iter().try_for_each(|node| crew.compute(&[node], LENIENT))?;
+    crew.world.run_for(3 * WATCH)?;
+    [1, 2].into_iter().try_for_each(|node| crew.rests(node))?;
+    crew.compute(&[3], LENIENT)?;
+    crew.agree(&[3], &[])
+}
+
+/// Two members have whole states, and the link to one of them is slow. That does not keep it from the other one.
+pub(super) fn two_givers(crew: &mut Crew) -> Outcome {
+    crew.may_heal = true;
+    crew.found(ALL)?;
+    crew.compute(&[1, 3], LENIENT)?;
+    (0..10).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    ruin(crew, |crew| crew.agree(&[1, 3], &[]))?;
+    crew.compute(&[2], LENIENT)?;
+    crew.rests(2)?;
+    crew.compute(&[1, 3], LENIENT)?;
+    let (slow, fast) = crew.case([(1, 3), (3, 1)]);
+    crew.elects(fast)?;
+    crew.world.set_links(
+        slow,
+        2,
+        &LinkConfig { rate: Some(80_000), queue: 8_000, ..LinkConfig::delay(ms(100)) },
+    );
+    crew.compute(&[2], LENIENT)?;
+    crew.agree(&[2], &[])
+}
+
+/// A member gives its state to two that ask at a time, and to no node that is not a member.
+pub(super) fn crowd(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], LENIENT)?;
+    (0..20).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    crew.account(1)?;
+    let (asker, due) = crew.case([(2, 2), (DESK, 0)]);
+    let (mesh, id) = (crew.mesh(asker)?, crew.id(1));
+    let served = crew.does(asker, "error: a member is reached", async move {
+        let (peer, mut calls) = (mesh.connect(id).await?, Vec::new());
+        while calls.len() < 4
+            && let Ok(call) = peer.call::<()>("net/log/state", &(LOG, "tally", "all")).items::<()>().await
+            && let Ok(Some(_)) = call.next_bytes().await
+        {
+            calls.push(call);
+        }
+        Ok::<_, net_sdk::Error>(calls.len())
+    })?;
+    crew.equal("memory: so many states are encoded for others", served, due)
 }
 
 /// The others hear nothing of the update of a member that keeps everything, and trim what they have skipped. They get that from its state,

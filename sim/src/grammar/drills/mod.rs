@@ -442,6 +442,14 @@ const ALL: &[(&str, Drill)] = &[
     ("a walk of states that are closed while records are lost", healing::walk),
     ("an update comes while the only updated member is away", healing::updated),
     ("a founder has no tag left", founding::untagged),
+    ("a record behind a whole snapshot is late", healing::delayed),
+    ("a whole state has the refusals of an old program", healing::refusals),
+    ("records keep coming that only another state reads", healing::trickle),
+    ("a state that has just healed panics, or loses its power", healing::undone),
+    ("a state heals at the position of its last snapshot", healing::tied),
+    ("one of two whole states is behind a slow link", healing::two_givers),
+    ("a state is asked for many times at once", healing::crowd),
+    ("a state is closed just as it has healed", healing::closed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -265,9 +265,10 @@ pub(super) fn forgetful(crew: &mut Crew) -> Outcome {
         passes_on_short(crew, 1 << 20, NEW_LENIENT, lost)?;
         return keeps(crew, 1, NEW_LENIENT, lost);
     }
-    crew.compute(&[2], OLD)?;
     let novel = crew.appends(1, Kind::Novel, 0)?;
     refuses(crew)?;
+    // Only now, as it would heal from the other one.
+    crew.compute(&[2], OLD)?;
     crew.world.run_for(WATCH)?;
     ruin(crew, |crew| crew.account(2).map(drop))?;
     crew.compute(&[2], OLD)?;

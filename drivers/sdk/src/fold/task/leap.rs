@@ -80,7 +80,7 @@ impl<F: Fold> Task<F> {
         tracing::info!(fold = F::NAME, through, "the state goes on from the snapshot of another member");
         self.heal_anew(&progress);
         self.is_halfway = false;
-        self.has_abandoned |= self.foreign.take().is_some_and(|it| it.version > F::VERSION);
+        self.has_abandoned = self.foreign.take().is_some_and(|it| it.version > F::VERSION);
         self.go_on_from(value, progress, size);
         Ok(Some(through))
     }
@@ -188,7 +188,7 @@ async fn read<F: Fold>(
         );
     }
     let size = snapshot.size();
-    let Snapshot { progress, state, .. } = snapshot;
-    let value = rt::blocking(move || revive::<F>(&state)).await.map_err(|_| None)?;
-    Ok((value.ok_or(label)?, progress, size))
+    let (value, progress) =
+        rt::blocking(move || revive::<F>(&snapshot)).await.map_err(|_| None)?.ok_or(label)?;
+    Ok((value, progress, size))
 }
