@@ -87,6 +87,8 @@ fn a_new_archive_calls_no_record_damaged_that_a_voter_has_which_is_away() {
     all.open([0], |log| log.voters((0..3).map(id)).keep(KEEP));
     all.open(1..3, |log| log.voters((0..3).map(id)));
     elect(&mut all, 0);
+    // Else the commit that is damaged may have the vote, too.
+    all.run_for(secs(1));
     let position = put(&mut all, 0, "rare");
     write(&mut all, 100, MS);
     all.run_for(secs(2));
