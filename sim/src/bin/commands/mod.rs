@@ -23,9 +23,10 @@ pub const USAGE: &str = "       world bench [CASE..] [--seconds N] [--runs N] [-
                       [--within SECONDS]     (by the wall clock)
        world traces [--seeds N] [--from SEED]
        world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N] [--jobs N]
+                   [--only WORDS]     (seeds of such drills, trials or workloads)
        world replay FILE [TIMELINE]     (writes what happened to TIMELINE, as text)
        world shrink [FILE]     (without a file: 500 faults among 50 nodes, of which two make it fail)
-       world planted [--bug NAME,..] [--runs N] [--from SEED] [--seconds N]      (built with --features planted)
+       world planted [--bug NAME,..] [--runs N] [--from SEED] [--seconds N] [--only WORDS]      (built with --features planted)
        world exhaust [--what handshake|crossing|rekey|renewal|resume|all] [--losses N] [--duplicates N] [--reorders N]
                      [--crashes N] [--timers N] [--states N] [--bug NAME] [--json]";
 
@@ -52,6 +53,7 @@ pub fn run(args: &[String]) -> Option<ExitCode> {
 struct Options {
     scenario: String,
     bug: Option<String>,
+    only: Option<String>,
     runs: u64,
     from: u64,
     nodes: u32,
@@ -60,10 +62,30 @@ struct Options {
     jobs: Option<u64>,
 }
 
+impl Options {
+    /// So many seeds of this scenario from the first on; with `--only`, of those that have a trial, a drill or a workload with these words.
+    fn seeds(&self, scenario: &str) -> Result<impl Iterator<Item = u64> + Clone, String> {
+        let is_wanted = move |seed: &u64| {
+            let has = |words: &String| {
+                scenario::features(scenario, self.nodes, *seed).iter().any(|it| it.contains(words))
+            };
+            self.only.as_ref().is_none_or(has)
+        };
+        let all = (0..).map(move |step| self.from.wrapping_add(step));
+        if !all.clone().take(2 * scenario::SEEDS_OF_RUSH as usize).any(|seed| is_wanted(&seed)) {
+            return Err(format!(
+                "no seed of {scenario} has anything called so: `--only` takes words of a mark, or a drill's `file::function`"
+            ));
+        }
+        Ok(all.filter(is_wanted).take(self.runs as usize))
+    }
+}
+
 fn options(args: &[String]) -> Result<Options, String> {
     let mut o = Options {
         scenario: "mesh".into(),
         bug: None,
+        only: None,
         runs: 100,
         from: 0,
         nodes: 8,
@@ -78,6 +100,7 @@ fn options(args: &[String]) -> Result<Options, String> {
         match arg.as_str() {
             "--scenario" => o.scenario.clone_from(value),
             "--bug" => o.bug = Some(value.clone()),
+            "--only" => o.only = Some(value.clone()),
             "--runs" => o.runs = number()?,
             "--from" => o.from = number()?,
             "--nodes" => o.nodes = number()? as u32,
@@ -136,7 +159,9 @@ fn swarm(args: &[String]) -> Result<ExitCode, String> {
         return Err("a swarm plants no bug: `world planted --bug NAME` does".into());
     }
     let template = scenario::swarm(&o.scenario, o.nodes, Duration::from_secs(o.seconds)).at_most(o.faults);
-    let plan = move |at: usize| Plan::random(o.from + at as u64, &template);
+    let chosen = Vec::from_iter(o.seeds(&o.scenario)?.take_while(|_| o.only.is_some()));
+    let plan =
+        move |at: usize| Plan::random(chosen.get(at).copied().unwrap_or(o.from + at as u64), &template);
     let limits = Limits { jobs: o.jobs, ..Limits::default() };
     let Some(Found { marks, failed, .. }) = search(o.runs as usize, plan, limits)? else {
         return Ok(ExitCode::FAILURE);
@@ -252,7 +277,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
 
     let o = options(args)?;
     note_panics();
-    let seeds = o.from..o.from.saturating_add(o.runs);
+    let seeds = o.seeds("rush")?;
     let of_replicas = |bug: Bug| bug.of_replica() || bug.of_writers() || bug.of_copies();
     let is_drilled = |bug: Bug| bug.of_drills() || bug == Bug::ReadUnchecked;
     // The others of daemons take moments that only the tests of their machines try.
@@ -349,7 +374,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     for (bug, name, text) in bugs {
         choose(*bug);
         tried += 1;
-        let hit = seeds.clone().find_map(|seed| Some((seed - o.from + 1, run(seed, *bug).err()?)));
+        let hit = (1u64..).zip(seeds.clone()).find_map(|(count, seed)| Some((count, run(seed, *bug).err()?)));
         match hit {
             Some((seeds, failure)) => {
                 found += 1;

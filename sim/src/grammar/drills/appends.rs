@@ -189,3 +189,33 @@ pub(super) fn flushed(crew: &mut Crew) -> Outcome {
     let later = flush(crew)?;
     crew.succeeds("told: nothing of records that have their outcome", &later).map(drop)
 }
+
+/// The same behind each of several records, which leave one by one. Each such receipt speaks for all of them before it.
+pub(super) fn flushed_between(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.latest(3)?;
+    crew.cuts(3, true);
+    let mut calls = Vec::new();
+    for _ in 0..crew.case([2, 4]) {
+        let log = crew.log(3);
+        calls.push(crew.has_begun(3, async move {
+            let (one, all) = (log.append(Kind::Plain.record(0))?, log.append_all::<&[u8]>(&[])?);
+            Ok::<_, LogError>((one.await.err(), all.await.err()))
+        })?);
+        crew.world.run_for(WATCH / 32)?;
+    }
+    // Else its lane would still bring them.
+    crew.kills(1);
+    crew.cuts(3, true);
+    crew.open(&[1])?;
+    (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+    crew.cuts(3, false);
+    let mut due = None;
+    for call in calls {
+        let (one, all) = crew.succeeds("told: of a record", &call)?;
+        due = due.or(one);
+        crew.equal("flushed: a receipt for no records says what those before it do", &all, &due)?;
+    }
+    crew.equal("told: some are in doubt", due, Some(LogError::Unsure))
+}

@@ -734,7 +734,12 @@ impl Crew {
         }
         nodes.iter().try_for_each(|node| {
             let found = self.account(*node)?;
-            self.equal(&format!("state: {node} has all records but {without:?}"), &found, &due)
+            let lacks = Vec::from_iter(due.0.iter().filter(|it| !found.0.contains(it)));
+            let rule = format!(
+                "state: {node} has all records but {without:?}; it lacks {lacks:?}, and names {:?}",
+                found.1
+            );
+            self.equal(&rule, &found, &due)
         })
     }
 }

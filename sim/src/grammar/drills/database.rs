@@ -190,3 +190,29 @@ pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
     let is_true = if creates { said.is_ok() } else { matches!(said, Err(FoldError::Forgotten { .. })) };
     crew.holds(&format!("told: {said:?} is what is known of a change"), is_true)
 }
+
+/// The seed draws the changes, and lists of any length with tags that come twice. All members have the same rows after each.
+pub(super) fn drawn(crew: &mut Crew) -> Outcome {
+    const TAGS: [&str; 6] = ["house", "cellar", "House", "", "roof", "shed"];
+    let keep = crew.case([ALL, KEEP]);
+    crew.found(keep)?;
+    let (all, mut id) = ([opens(crew, 1)?, opens(crew, 2)?, opens(crew, 3)?], 0);
+    for step in 0..24 {
+        let (writer, kind) = (crew.rng.below(3) as usize, if step == 0 { 0 } else { crew.rng.below(4) });
+        let tags = Vec::from_iter((0..crew.rng.below(9)).map(|_| TAGS[crew.rng.below(6) as usize]));
+        let db = all[writer].clone();
+        id = crew.does(VOTERS[writer], "available: a change is made", async move {
+            match kind {
+                0 => db.memories().store(tags.concat(), &tags, "Ada").await,
+                1 => db.memories().rewrite(id, tags.concat()).await.map(|()| id),
+                _ => db.memories().retag(id, &tags).await.map(|()| id),
+            }
+        })?;
+        let due = rows(crew, 1, &all[0])?;
+        for (node, db) in VOTERS.into_iter().zip(&all).skip(1) {
+            let found = rows(crew, node, db)?;
+            crew.equal(&format!("state: {node} has the same rows as 1"), &found, &due)?;
+        }
+    }
+    Ok(())
+}

@@ -202,3 +202,20 @@ pub(super) fn crowd(crew: &mut Crew) -> Outcome {
     calls.iter().try_for_each(|call| crew.succeeds("available: a record is confirmed", call).map(drop))?;
     crew.shows(1, "busy: load costs no election", ms(0), &|it| it.term == term)
 }
+
+/// The node of a voter has all records again, but in a new copy. That stands in for no voter whose disk hangs.
+pub(super) fn new_copy(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.closes(2)?;
+    crew.wipes(2);
+    crew.folder(3, RECORDS).stall();
+    let calls = [crew.begins_to_append(1, Kind::Plain.record(0))];
+    let opening = crew.begin_to_open(&[2], &|log| log)?;
+    let time = crew.case([WATCH, 3 * WATCH]);
+    crew.wait("durable: a new copy makes no majority", time, &calls)?;
+    crew.folder(3, RECORDS).go_on();
+    crew.succeeds("available: a record is confirmed", &calls[0])?;
+    crew.have_opened(&[2], &opening)
+}

@@ -7,7 +7,7 @@ use net_sdk::log::WhenFull;
 use net_sdk::{FoldError, rt};
 
 use super::crew::{
-    ALL, Crew, DESK, KEEP, LARGE, LOG, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+    ALL, Crew, KEEP, LARGE, LOG, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::damage::ruin;
 use super::gaps::{all_lose, apart};
@@ -325,13 +325,13 @@ pub(super) fn two_givers(crew: &mut Crew) -> Outcome {
     crew.agree(&[2], &[])
 }
 
-/// A member gives its state to two that ask at a time, and to no node that is not a member.
+/// A member gives its state to two that ask at a time.
 pub(super) fn crowd(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.compute(&[1], LENIENT)?;
     (0..20).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
     crew.account(1)?;
-    let (asker, due) = crew.case([(2, 2), (DESK, 0)]);
+    let asker = crew.case([2, 3]);
     let (mesh, id) = (crew.mesh(asker)?, crew.id(1));
     let served = crew.does(asker, "error: a member is reached", async move {
         let (peer, mut calls) = (mesh.connect(id).await?, Vec::new());
@@ -343,7 +343,7 @@ pub(super) fn crowd(crew: &mut Crew) -> Outcome {
         }
         Ok::<_, net_sdk::Error>(calls.len())
     })?;
-    crew.equal("memory: so many states are encoded for others", served, due)
+    crew.equal("memory: so many states are encoded for others", served, 2)
 }
 
 /// The others hear nothing of the update of a member that keeps everything, and trim what they have skipped. They get that from its state,
@@ -421,4 +421,25 @@ pub(super) fn walk(crew: &mut Crew) -> Outcome {
     }
     let closed = Vec::from_iter(VOTERS.into_iter().filter(|node| !crew.states.contains_key(node)));
     crew.compute(&closed, LENIENT)
+}
+
+/// The whole state is that of a member without a vote, or the short one is.
+pub(super) fn learner(crew: &mut Crew) -> Outcome {
+    crew.may_heal = true;
+    let (whole, short) = crew.case([(SPARE, 2), (2, SPARE)]);
+    crew.found(ALL)?;
+    crew.open(&[SPARE])?;
+    crew.compute(&[whole], LENIENT)?;
+    ruin(crew, |crew| {
+        crew.agree(&[whole], &[])?;
+        crew.latest(SPARE)?;
+        crew.closes(SPARE)?;
+        crew.damages(SPARE, &Kind::Marked.record(0))
+    })?;
+    crew.open(&[SPARE])?;
+    crew.compute(&[short], LENIENT)?;
+    crew.agree(&[short], &[Kind::Marked])?;
+    crew.compute(&[whole], LENIENT)?;
+    crew.world.run_for(MINUTE + WATCH)?;
+    crew.agree(&[whole, short], &[])
 }

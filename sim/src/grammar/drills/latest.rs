@@ -215,3 +215,21 @@ pub(super) fn leaving(crew: &mut Crew) -> Outcome {
     let latest = crew.succeeds("latest: a member gets it", &calls[0])?;
     crew.equal("linearizable: the latest is what was confirmed before", latest, last)
 }
+
+/// Each follower in its turn loses a CHECK with its lane, and is then needed for a majority. The term stays.
+pub(super) fn unchecked(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let (last, asks) = (crew.appends(1, Kind::Plain, 0)?, crew.case([1, SPARE]));
+    crew.open(&[SPARE])?;
+    for node in [2, 3, 2] {
+        crew.cuts(node, true);
+        let latest = crew.latest(asks)?;
+        crew.equal("linearizable: the latest is what was confirmed before", latest, last)?;
+        crew.kills(node);
+        crew.cuts(node, false);
+        crew.open(&[node])?;
+        crew.world.run_for(WATCH)?;
+    }
+    Ok(())
+}

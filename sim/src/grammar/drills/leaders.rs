@@ -337,3 +337,21 @@ pub(super) fn two_in_vain(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// A voter still writes its vote when the next term begins, whose candidate it does not hear. It owes nobody a vote in that one.
+pub(super) fn vote_overtaken(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.folder(3, RECORDS).stall();
+    crew.elects(2)?;
+    crew.world.link(1, 3).config.cut = true;
+    crew.elects(1)?;
+    let time = crew.case([ms(50), WATCH / 4]);
+    crew.world.run_for(time)?;
+    crew.folder(3, RECORDS).go_on();
+    crew.world.run_for(WATCH / 4)?;
+    crew.cuts(3, false);
+    crew.appends(3, Kind::Plain, 0).map(drop)
+}

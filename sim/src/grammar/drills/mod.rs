@@ -54,7 +54,12 @@ use crew::{Crew, DESK, Outcome};
 
 type Drill = fn(&mut Crew) -> Outcome;
 
-const ALL: &[(&str, Drill)] = &[
+/// Each with what it is about, and where it is written.
+macro_rules! drills {
+    ($(($name:literal, $drill:path $(,)?),)+) => { &[$(($name, stringify!($drill), $drill)),+] };
+}
+
+const ALL: &[(&str, &str, Drill)] = drills![
     ("a log is opened with settings that cannot be", founding::bad_settings),
     ("founders hear of an old copy", founding::old_copy),
     ("half of the mesh is dead at a founding", founding::half),
@@ -450,6 +455,15 @@ const ALL: &[(&str, Drill)] = &[
     ("one of two whole states is behind a slow link", healing::two_givers),
     ("a state is asked for many times at once", healing::crowd),
     ("a state is closed just as it has healed", healing::closed),
+    ("each follower loses a question of its leader, and is then needed", latest::unchecked),
+    ("a term ends while a voter writes its vote", leaders::vote_overtaken),
+    ("a majority would need the new copy of a voter", edges::new_copy),
+    ("receipts for no records stand between several that are in doubt", appends::flushed_between),
+    ("nodes that are no members ask for a state", outdated::state),
+    ("a member cannot be compared at first after an update", updates::compared_later),
+    ("the disk fails the reads of an open state again and again", states::unread),
+    ("a state heals from a learner, or on one", healing::learner),
+    ("the seed draws the changes of a database", database::drawn),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -461,7 +475,7 @@ pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
 
 /// Marks that a campaign must reach.
 pub(super) fn required() -> impl Iterator<Item = &'static str> {
-    ALL.iter().map(|(name, _)| *name).chain([
+    ALL.iter().map(|(name, ..)| *name).chain([
         JAMMED,
         LEAPT,
         LENT,
@@ -474,20 +488,21 @@ pub(super) fn required() -> impl Iterator<Item = &'static str> {
     ])
 }
 
-/// That of the drill whose turn it is. Each has two in a row, so a new one at the end of the list moves no other.
-pub(super) const fn name(turn: u64) -> &'static str {
-    ALL[(turn / 2) as usize].0
+/// That of the drill whose turn it is, and its function. Each has two in a row, so a new one at the end of the list moves no other.
+pub(super) fn name(turn: u64) -> String {
+    let (name, function, _) = ALL[(turn / 2) as usize];
+    format!("{name}; {function}")
 }
 
 /// Carries out the drill whose turn it is.
 pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
-    let (name, drill) = ALL[(turn / 2) as usize];
+    let (name, function, drill) = ALL[(turn / 2) as usize];
     let mut crew = Crew::new(seed, turn % 2);
     let ended = crew.mesh(DESK).and_then(|_| drill(&mut crew));
     let ended = ended.and_then(|()| healing::all_heal(&mut crew)).and_then(|()| again::aftermath(&mut crew));
     let ended = ended.and_then(|()| crew.world.at_end());
     if let Err(failure) = promises::audit(&crew.world, ended) {
-        let what = format!("{} (in the drill: {name})\n{}", failure.what, crew.report());
+        let what = format!("{} (in the drill: {name}; {function})\n{}", failure.what, crew.report());
         return Err(Failure { what, ..failure });
     }
     sometimes!(name);

@@ -3,6 +3,7 @@
 use net_proto::bus::mesh::Hosting;
 use net_proto::time::Duration;
 use net_sdk::call::Cause;
+use net_sdk::fold::Fold;
 use net_sdk::net::{EventHost, Item, SdkError};
 use net_sdk::{Guard, Net, Right, rt};
 
@@ -228,4 +229,25 @@ pub(super) fn name(crew: &mut Crew) -> Outcome {
     let records = [crew.record(Kind::Plain, 0)];
     let call = async move { other.append_once(name, &records).await };
     crew.does(DESK, "once: a new name is of use at any member", call).map(drop)
+}
+
+/// Members give their states to each other, and to nobody else: neither to a client, nor to a node that has a log of another name.
+pub(super) fn state(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let (mesh, part) = (crew.mesh(SPARE)?, crew.case(["all", "head"]));
+    let _other = crew.does(SPARE, "opened: another log is", mesh.log("other").replicas(1).open())?;
+    for (node, is_member) in [(2, true), (DESK, false), (SPARE, false)] {
+        let (mesh, id) = (crew.mesh(node)?, crew.id(1));
+        let is_given = crew.on(node, "served: a call ends", async move {
+            let peer = mesh.connect(id).await.ok()?;
+            let call = peer.call::<()>("net/log/state", &(LOG, Tally::<OLD>::NAME, part));
+            let items = call.items::<()>().await.ok()?;
+            items.end();
+            items.next_bytes().await.ok()?.map(drop)
+        })?;
+        crew.equal(&format!("rights: whether {node} is given a state"), is_given.is_some(), is_member)?;
+    }
+    Ok(())
 }

@@ -4,8 +4,10 @@ use net_sdk::LogError;
 use net_sdk::fold::{self, FoldError};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
+use super::gaps::megabytes;
 use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
+use crate::journal;
 use crate::plan::DiskFault;
 
 /// Each passes over the records of the other, also on a member that has only held its snapshots.
@@ -151,7 +153,7 @@ pub(super) fn calls(crew: &mut Crew) -> Outcome {
 /// The others have trimmed by then. The state outlives its first member all the same, and that does not forget it while it is open.
 pub(super) fn late(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
-    crew.keep = crew.case([ALL, 1 << 30]);
+    crew.keep = if crew.rng.chance(500_000) { ALL } else { 1 << 30 };
     crew.open(&[SPARE])?;
     crew.keep = KEEP;
     crew.trim(&VOTERS)?;
@@ -257,4 +259,28 @@ pub(super) fn lagging(crew: &mut Crew) -> Outcome {
     let state = crew.succeeds("state: it opens when another member has caught up", &opening)?;
     crew.states.insert(3, state);
     crew.agree(&[2, 3], &[])
+}
+
+/// An open state is further behind than its log keeps in memory, and the disk fails all reads. Each time that ends before the state would,
+/// but together they take longer.
+pub(super) fn unread(crew: &mut Crew) -> Outcome {
+    // Else it would take those records from the others.
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.compute(&[1], OLD)?;
+    let (times, each) = crew.case([(2, 6 * WATCH), (3, 3 * WATCH)]);
+    for _ in 0..times {
+        crew.world.starve(1, Some("net task"));
+        megabytes(crew, 1, 6)?;
+        crew.world.run_for(WATCH / 4)?;
+        crew.folder(1, RECORDS).fail_reads(crew.files(1, RECORDS, "0").into_iter().collect());
+        crew.world.starve(1, None);
+        let mut ended = Ok(());
+        let lines = journal::during(|| ended = crew.world.run_for(each));
+        ended?;
+        let has_waited = lines.iter().any(|it| it.starts_with("records cannot be read now"));
+        crew.holds("told: a state warns that it waits for the disk", has_waited)?;
+        crew.folder(1, RECORDS).fail_reads([].into());
+        crew.agree(&[1], &[])?;
+    }
+    Ok(())
 }

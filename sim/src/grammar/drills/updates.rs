@@ -6,6 +6,7 @@ use net_sdk::fold::{Fold, Verdict};
 use super::crew::{ALL, Crew, DESK, KEEP, MINUTE, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, Kind, NEW, OLD, PATCHED, Tally};
 use crate::grammar::work::ms;
+use crate::journal;
 use crate::plan::DiskFault;
 
 /// All have had the old program, and these have the new one.
@@ -307,4 +308,31 @@ pub(super) fn pauses(crew: &mut Crew) -> Outcome {
         crew.world.run_for(open)?;
     }
     Ok(())
+}
+
+/// Nobody asks for it. One member cannot be compared at first, as it is away or has closed its state; it is named all the same.
+pub(super) fn compared_later(crew: &mut Crew) -> Outcome {
+    update(crew, &[1])?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.account(1)?;
+    crew.account(2)?;
+    crew.rests(1)?;
+    crew.compute(&[1], PATCHED)?;
+    let is_away = crew.case([true, false]);
+    if is_away {
+        crew.cuts(2, true);
+    } else {
+        crew.rests(2)?;
+    }
+    crew.world.run_for(4 * WATCH)?;
+    let mut ended = Ok(());
+    let lines = journal::during(|| {
+        crew.cuts(2, false);
+        let closed = (!is_away).then_some(2);
+        ended = crew.compute(closed.as_slice(), OLD).and_then(|()| crew.world.run_for(MINUTE));
+    });
+    ended?;
+    let member = format!("member={}", crew.id(2));
+    let is_named = lines.iter().any(|it| it.starts_with("the state differs") && it.ends_with(&member));
+    crew.holds("compared: an error names each member that differs after an update", is_named)
 }

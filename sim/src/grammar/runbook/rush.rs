@@ -75,9 +75,10 @@ const fn trial(seed: u64) -> usize {
 pub fn features(seed: u64) -> Vec<String> {
     let (name, case) = match drill(seed) {
         Some(turn) => (drills::name(turn), turn % 2),
-        None => (TRIALS[trial(seed)].0, 0),
+        None => (TRIALS[trial(seed)].0.into(), 0),
     };
-    vec![name.into(), format!("{name}, case {case}")]
+    let with_case = format!("{name}, case {case}");
+    vec![name, with_case]
 }
 
 /// The faults of the runbook, in a fifth of the time of other runs.
