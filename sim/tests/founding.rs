@@ -358,6 +358,8 @@ fn a_node_whose_tag_never_came_is_waited_for_only_while_it_has_the_log_open() {
     all.run_for(secs(5));
     all.crash(0);
     all.start(0);
+    // Until its old lanes have ended it could still be named a voter. The notes of the witnesses last longer.
+    all.run_for(secs(10));
     all.open(2..4, |log| log.replicas(3));
     assert!(is_one(&mut all, 1..4));
 }

@@ -491,7 +491,12 @@ fn a_program_may_spawn_it_just_as_its_node_is_recruited() {
     let mut all = Machines::new(&[""; 3]);
     let own: Later<Result<Standby, DaemonError>> = Later::default();
     let (mesh, put) = (all.node(1), own.clone());
+    let is_asked = std::sync::atomic::AtomicBool::new(false);
     let hasty = all.node(1).hosts::<Count>().rule(move |_| {
+        // If the program is quicker the node is asked again, and a second `spawn` would rightly find the name in use.
+        if is_asked.swap(true, std::sync::atomic::Ordering::Relaxed) {
+            return Ok(());
+        }
         let (like, put) = (mesh.host::<Count>("count").standby(3), put.clone());
         drop(rt::spawn(async move {
             let member = like.spawn().await;
