@@ -310,6 +310,25 @@ impl Offers {
         said.waiting.range((String::from(name), String::new())..).next().is_some_and(|(tag, _)| tag.0 == name)
     }
 
+    /// The same, or the node has none for that part: all its parts share 1,024 tags. Whether the index shows the tag is another question.
+    pub(crate) async fn lacks_room(&self, name: &str) -> bool {
+        let Ok(Event::Held { refused, .. }) = self.port.call(|call| Command::Held { call }).await else {
+            return false;
+        };
+        let is_refused =
+            |at: usize| refused.contains(&self.part(at)) && !net_proto::planted!(RefusedTagTrusted);
+        let has_name = |part: &Part| part.tags.keys().any(|tag| tag.0 == name);
+        self.waits(name) || {
+            let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+            said.parts.iter().enumerate().any(|(at, part)| is_refused(at) && has_name(part))
+        }
+    }
+
+    /// The key of the part with this number.
+    fn part(&self, at: usize) -> Vec<u8> {
+        format!("{} {at}", self.what.said_as().0).into()
+    }
+
     /// The name that such a key says, if it is one.
     pub(crate) fn name_in<'a>(&self, key: &'a str) -> Option<&'a str> {
         key.strip_prefix(self.what.said_as().1)?.strip_prefix(':')
@@ -341,13 +360,13 @@ impl Offers {
     /// `change` answers of which names something else may have to be said.
     fn say(&self, change: impl FnOnce(&mut Said) -> BTreeSet<String>) -> bool {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        let (speaker, kind) = self.what.said_as();
+        let (_, kind) = self.what.said_as();
         for name in change(&mut said) {
             said.update(kind, &self.sight, &name);
         }
         // In the order of the changes: what is told last holds.
         for (at, body) in said.settle(kind, &self.sight) {
-            self.port.tell(Command::Say { call: UNASKED, part: format!("{speaker} {at}").into(), body });
+            self.port.tell(Command::Say { call: UNASKED, part: self.part(at), body });
         }
         said.waiting.is_empty()
     }

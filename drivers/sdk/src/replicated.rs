@@ -431,7 +431,7 @@ async fn tend(
                 _ => true,
             };
             if had_copy != has_copy || lacks_tag && status.log.is_none() {
-                let has_warned = std::mem::replace(&mut lacks_tag, founding::lacks_tag(&mesh, &name).await);
+                let has_warned = std::mem::replace(&mut lacks_tag, node.replicas.lacks_room(&name).await);
                 if lacks_tag && !has_warned {
                     tracing::warn!(log = %name, "this node has no tag left for a replicated log, so it founds that only with named voters: name them on all nodes, or have it offer less");
                 }
@@ -481,10 +481,10 @@ async fn tend(
                     .extend(node.hub.peers().iter().map(|peer| peer.entity).filter(may_have_it).take(ASKED));
             }
             group.want(wanted);
-            // Only its tag keeps others from founding a second log while this node is away.
-            if news.is_none() && witnessed.is_none() && !(lacks_tag && named.is_empty()) {
+            if news.is_none() && witnessed.is_none() {
                 shown.retain(|id| rivals.contains(id) || !founding::only_reads(&mesh, &name, *id));
-                group.show(shown, blank);
+                // Only its tag keeps others from founding a second log while this node is away.
+                group.show(shown, blank, lacks_tag && named.is_empty());
             }
             let look = absent.look(node.runtime.now(), &name, &status);
             let time = async {

@@ -308,6 +308,7 @@ bugs! {
     HealingUnkept: "a panic undoes a healing that is not on the disk yet",
     HealedHastily: "a state is fetched again for each record that cannot be read",
     TieByHash: "a short snapshot stays the one that is passed on, beside a whole one of the same position",
+    WithheldWhenFull: "a full member trims nothing for as long as its state fetches another one",
     DelayIsWorse: "a state gives up on a whole snapshot as a record behind that is late",
     OpenedShort: "a state opens without records that another member would give it at once",
     ShortPassedOn: "the snapshot of a short state replaces one that it could heal from",

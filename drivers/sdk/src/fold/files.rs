@@ -199,6 +199,7 @@ pub(super) async fn load<F: Fold>(
     }
     let labels = found.iter().flatten().map(Label::of).collect();
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
+        drop_unhealed(&mut found);
         restored::take_over::<F>(&mut found, log).await?;
         // The log may have grown meanwhile, and that snapshot with it.
         last = log.inner().reached();
@@ -208,6 +209,18 @@ pub(super) async fn load<F: Fold>(
     let loaded = rt::blocking(move || newest(found, number, last)).await;
     let loaded = loaded.unwrap_or_else(|rt::Gone| Ok(Loaded::default())).map_err(|why| wrong(folder, why))?;
     Ok((loaded, size, labels))
+}
+
+/// A snapshot from before the state has healed does not count. It may go as far as the other one, and all else chooses by that.
+fn drop_unhealed(found: &mut [Option<Snapshot>; 2]) {
+    for slot in [0, 1] {
+        let (Some(old), Some(new)) = (&found[slot], &found[1 - slot]) else { return };
+        let (before, after) = (Label::of(old), Label::of(new));
+        let is_later = before.version == after.version && before.through <= after.through;
+        if is_later && new.progress.surpasses(&old.progress) && !net_proto::planted!(HealedOnce) {
+            found[slot] = None;
+        }
+    }
 }
 
 /// `Err`: why nobody may go on from here.
@@ -223,10 +236,7 @@ fn newest<F: Fold>(found: [Option<Snapshot>; 2], log: u64, last: u64) -> Result<
         ));
     }
     let (mut counts, mut newest) = ([None, None], None);
-    // A state that has healed may go no further than before.
-    let has_healed = matches!(&found, [Some(one), Some(other)] if one.progress.surpasses(&other.progress))
-        && !net_proto::planted!(HealedOnce);
-    let newest_first = if (through[0], has_healed) > (through[1], false) { [0, 1] } else { [1, 0] };
+    let newest_first = if through[0] > through[1] { [0, 1] } else { [1, 0] };
     for slot in newest_first {
         let Some(snapshot) = &found[slot] else { continue };
         let is_usable = if newest.is_none() {
@@ -235,7 +245,6 @@ fn newest<F: Fold>(found: [Option<Snapshot>; 2], log: u64, last: u64) -> Result<
         } else {
             // The older one is there for the case that the newer one is damaged later.
             Old(&snapshot.state).version() == F::VERSION
-                && !newest.as_ref().is_some_and(|(_, progress)| progress.surpasses(&snapshot.progress))
         };
         if is_usable {
             counts[slot] = through[slot];

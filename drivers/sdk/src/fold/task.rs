@@ -9,6 +9,7 @@ use std::mem;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -78,7 +79,7 @@ struct Durable {
     /// False: the one for other members was not taken.
     is_offered: bool,
     /// That is so as the state may heal from the one that they pass on.
-    is_surpassed: bool,
+    is_withheld: bool,
     /// Whether the other file has it, too, if that was tried.
     is_in_both: Option<bool>,
 }
@@ -586,16 +587,16 @@ impl<F: Fold> Task<F> {
         let may_be_foreign = self.foreign.is_some() && self.slots.hold() <= 1;
         let is_doubled = is_rare && !may_be_foreign && room >= both + passed_on;
         let slot = (fits || self.slots != Slots::default()).then(|| self.slots.begin());
-        let passed_over = shelf.as_ref().and_then(|shelf| self.healing.passed_over(shelf)).cloned();
+        let withholds = self.healing.withholds(shelf.as_ref(), &snapshot.progress);
         let written = rt::spawn(async move {
             let mut offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
             let second = slot.filter(|_| is_doubled).map(|slot| (1 - slot, bytes.clone()));
-            let mut durable = Durable { is_offered: true, is_surpassed: false, is_in_both: None };
-            let pass_on = async |durable: &mut Durable, (shelf, snapshot): (Shelf, Snapshot)| {
-                durable.is_surpassed =
-                    heal::is_surpassed::<F>(&shelf, &snapshot.progress, passed_over.as_ref()).await;
-                durable.is_offered = !durable.is_surpassed && shelf.offer(F::NAME, snapshot, false).await;
+            let mut durable = Durable { is_offered: true, is_withheld: false, is_in_both: None };
+            let mut withholds = pin!(withholds);
+            let mut pass_on = async |durable: &mut Durable, (shelf, snapshot): (Shelf, Snapshot)| {
+                durable.is_withheld = withholds.as_mut().await;
+                durable.is_offered = !durable.is_withheld && shelf.offer(F::NAME, snapshot, false).await;
             };
             // Its own folder may fail or hang, and a member that waits for this would then go on without records.
             if !net_proto::planted!(OwnFolderFirst)
@@ -635,10 +636,8 @@ impl<F: Fold> Task<F> {
             self.shared.tell(|news| news.may_heal = false);
         }
         match result {
-            Ok(Ok(Durable { is_offered, is_surpassed, is_in_both })) => {
-                if is_surpassed {
-                    self.healing.hurry();
-                }
+            Ok(Ok(Durable { is_offered, is_withheld, is_in_both })) => {
+                self.healing.offered(is_withheld, is_offered);
                 if let Some(slot) = slot {
                     if !fits || is_in_both == Some(false) {
                         self.slots = Slots::default();

@@ -50,17 +50,6 @@ pub(super) fn only_reads(mesh: &Mesh, name: &str, node: EntityId) -> bool {
         .is_some_and(|value| value.number() == Some(Number::default()))
 }
 
-/// Whether this node would tell the mesh that it has the log open, and has no room for that.
-pub(super) async fn lacks_tag(mesh: &Mesh, name: &str) -> bool {
-    let (node, offers) = (&mesh.inner, &mesh.inner.replicas);
-    if node.hidden || net_proto::planted!(RefusedTagTrusted) {
-        return false;
-    }
-    // By then the mesh has dealt with the tag.
-    offers.held_until().await;
-    (offers.waits(name) || !mesh.has_said(offers, name)) && mesh.lets_host(mesh.id(), name).await
-}
-
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.
 pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     let key = mesh.inner.replicas.key(name);

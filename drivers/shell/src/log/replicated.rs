@@ -126,7 +126,7 @@ pub(super) struct Desk {
     since: Instant,
     wanted: Option<BTreeSet<EntityId>>,
     /// Who has opened it, and who of them has no copy.
-    shown: Option<[BTreeSet<EntityId>; 2]>,
+    shown: Option<([BTreeSet<EntityId>; 2], bool)>,
     wishes: Wishes,
     /// Whether its trial is over, if that is news.
     stays: bool,
@@ -283,9 +283,10 @@ impl Group {
         self.tell(|desk| desk.wanted = Some(nodes));
     }
 
-    /// These are all nodes that have opened it, and those of them that are sure to have no copy. Before this is said, no log is founded.
-    pub fn show(&self, nodes: BTreeSet<EntityId>, blank: BTreeSet<EntityId>) {
-        self.tell(|desk| desk.shown = Some([nodes, blank]));
+    /// These are all nodes that have opened it, and those of them that are sure to have no copy. Before this is said, no log is founded;
+    /// nor by this node while it `abstains`.
+    pub fn show(&self, nodes: BTreeSet<EntityId>, blank: BTreeSet<EntityId>, abstains: bool) {
+        self.tell(|desk| desk.shown = Some(([nodes, blank], abstains)));
     }
 
     /// This node stays, and may be given a vote.

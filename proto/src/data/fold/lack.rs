@@ -74,14 +74,25 @@ impl Progress {
         let perhaps = Vec::from_iter(self.unseen().map(|it| common(it.positions.clone())));
         let surely = other.unseen().flat_map(parts).filter_map(|(it, is_sure)| is_sure.then_some(it));
         let surely = Vec::from_iter(surely.map(common));
-        let is_applied =
-            |it: &Skipped| other.outcomes(it.positions.clone()).any(|(_, it)| it == Outcome::Applied);
-        let costs =
-            self.skipped().any(|it| it.is_inherited() && is_applied(it)) && !planted!(HealedByRefusals);
-        !costs
-            && !self.may_have_forgotten_lacks()
-            && are_among(&perhaps, &surely)
-            && !are_among(&surely, &perhaps)
+        let is_sure = !self.may_have_forgotten_lacks()
+            && (!self.has_inherited_cost(other) || planted!(HealedByRefusals));
+        is_sure && are_among(&perhaps, &surely) && !are_among(&surely, &perhaps)
+    }
+
+    /// Whether another version may have refused a record for this state that the `other` one has. What both have forgotten from before
+    /// their migrations they are taken to have refused alike.
+    fn has_inherited_cost(&self, other: &Self) -> bool {
+        let [end, alike] = [self, other].map(|it| it.inherited.saturating_add(1));
+        let has = |of: &Self, positions, due: Outcome| of.outcomes(positions).any(|(_, it)| it == due);
+        let mut refused = self
+            .skipped()
+            .filter(|it| it.is_refused())
+            .map(|it| it.positions.start..it.positions.end.min(end));
+        has(self, alike..end, Outcome::Forgotten)
+            || refused.any(|it| {
+                has(other, it.start.max(alike)..it.end, Outcome::Forgotten)
+                    || has(other, it, Outcome::Applied)
+            })
     }
 
     fn unseen(&self) -> impl Iterator<Item = &Skipped> {
@@ -136,7 +147,8 @@ mod tests {
     use alloc::string::{String, ToString};
 
     use super::*;
-    use crate::fold::MAX_SKIPPED;
+    use crate::codec::Wire;
+    use crate::fold::{MAX_SKIPPED, Snapshot};
     use crate::log::Gone;
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,10 +225,22 @@ mod tests {
     fn what_another_version_has_refused_is_a_cost() {
         let mut migrated = progress(&[Applied, Refused, Applied]);
         assert!(migrated.surpasses(&progress(&[Lost, Applied, Applied])), "it may refuse that for the first");
-        (0..2).for_each(|_| migrated.migrate());
-        assert_eq!(migrated.outcome(2), Outcome::Skipped("another version has refused it: bad".into()));
+        migrated.migrate();
+        assert_eq!(migrated.outcome(2), Outcome::Skipped("bad".into()));
         assert!(!migrated.is_short() && !migrated.surpasses(&progress(&[Lost, Applied, Applied])));
-        assert!(migrated.surpasses(&progress(&[Lost, Refused, Applied])));
+        migrated.skip(4..5, "bad");
+        assert!(migrated.surpasses(&progress(&[Lost, Refused, Applied, Applied])));
+
+        let aged = |early: &[Turn]| progress(&[early, &[Applied, Refused].repeat(MAX_SKIPPED)].concat());
+        let (mut old, mut short) = (aged(&[Applied, Refused, Applied]), aged(&[Lost, Applied, Applied]));
+        old.migrate();
+        assert!(!old.surpasses(&short), "it has forgotten what it has refused");
+        short.migrate();
+        assert!(old.surpasses(&short), "the same program has run for both");
+
+        let snapshot = Snapshot { log: 7, progress: migrated, state: [2].into() };
+        assert_eq!(Snapshot::through_in(&snapshot.to_vec(), 7), Some(4));
+        assert_eq!(Snapshot::decode_exact(&snapshot.to_vec()), Ok(snapshot));
     }
 
     #[test]

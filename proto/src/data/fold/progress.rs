@@ -18,8 +18,6 @@ const BETWEEN: u64 = 64 << 20;
 const HIDDEN: u64 = 128;
 /// The reason of a range that stands for several unreadable ones, and so has records between them that may be in the state.
 const MERGED: &str = "it cannot be read: the first and the last of these, and perhaps others between them";
-/// How the reason begins for a record that was refused before the state was [migrated](Progress::migrate).
-const INHERITED: &str = "another version has refused it: ";
 /// The reasons that a log gives for records which it does not have any more. Snapshots have these words, so they cannot change.
 const LOST: [&str; 2] = ["removed to make room", "damaged on the disk"];
 
@@ -53,11 +51,6 @@ impl Skipped {
         !self.is_unreadable() && !self.is_lost()
     }
 
-    /// Whether that was the `apply` of another version, so a state of this one may have them.
-    pub(super) fn is_inherited(&self) -> bool {
-        self.why.starts_with(INHERITED)
-    }
-
     /// Whether all of them were skipped. Else it stands for several ranges, and only its first and its last record are sure to be.
     pub fn is_exact(&self) -> bool {
         self.why != MERGED
@@ -83,6 +76,8 @@ pub struct Progress {
     pub(super) through: u64,
     /// In the order of their positions.
     pub(super) skipped: VecDeque<Skipped>,
+    /// The last position that was refused before a [migration](Self::migrate); 0 without one.
+    pub(super) inherited: u64,
 }
 
 impl Progress {
@@ -120,11 +115,11 @@ impl Progress {
         }
     }
 
-    /// Another version goes on from this state. The reasons say so for what was refused until now.
+    /// Another version goes on from this state. Its `apply` might have taken the records that were refused until now.
     pub fn migrate(&mut self) {
-        for skipped in self.skipped.iter_mut().filter(|it| it.is_refused() && !it.is_inherited()) {
-            skipped.why = shorten(&[INHERITED, &skipped.why].concat()).into();
-        }
+        let last = self.skipped.iter().rfind(|it| it.is_refused());
+        let forgotten = if self.skipped.len() == MAX_SKIPPED { self.through } else { 0 };
+        self.inherited = self.inherited.max(last.map_or(forgotten, |it| it.positions.end - 1));
     }
 
     /// How many of the oldest ranges stay, as they say that states differ: those of lost records, and one for the unreadable ones between two.

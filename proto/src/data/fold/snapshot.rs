@@ -8,6 +8,8 @@ use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 
 /// The last byte is the version of this format.
 const MAGIC: [u8; 4] = *b"nfs\x01";
+/// That of a state with refusals from before a migration. It has one more field.
+const MIGRATED: [u8; 4] = *b"nfs\x02";
 
 /// A state, and how far it goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +28,8 @@ impl Snapshot {
 
     /// How far a snapshot goes that begins with these bytes, if it is of the log with this number. Nothing says that it is whole.
     pub fn through_in(head: &[u8], log: u64) -> Option<u64> {
-        let rest = head.strip_prefix(&MAGIC)?.strip_prefix(&log.to_le_bytes())?;
+        let rest =
+            head.strip_prefix(&MAGIC).or(head.strip_prefix(&MIGRATED))?.strip_prefix(&log.to_le_bytes())?;
         rest.first_chunk().copied().map(u64::from_le_bytes)
     }
 
@@ -52,10 +55,15 @@ impl Wire for Snapshot {
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let all = r.rest();
-        if r.array::<4>("magic")? != MAGIC {
+        let magic = r.array::<4>("magic")?;
+        if magic != MAGIC && magic != MIGRATED {
             return Err(DecodeError::Invalid("magic"));
         }
         let (log, through) = (r.u64("log")?, r.u64("through")?);
+        let inherited = if magic == MIGRATED { r.u64("inherited")? } else { 0 };
+        if magic == MIGRATED && !(1..=through).contains(&inherited) {
+            return Err(DecodeError::Invalid("inherited"));
+        }
         let (count, limit) = (r.varint("skipped")?, MAX_SKIPPED as u64);
         if count > limit {
             return Err(DecodeError::TooLarge { what: "skipped", value: count, limit });
@@ -77,14 +85,16 @@ impl Wire for Snapshot {
         if r.array::<16>("check")? != check(all.get(..used).unwrap_or_default()) {
             return Err(DecodeError::Invalid("check"));
         }
-        Ok(Self { log, progress: Progress { through, skipped }, state: state.to_vec() })
+        Ok(Self { log, progress: Progress { through, skipped, inherited }, state: state.to_vec() })
     }
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         let begin = w.used();
-        w.put(&MAGIC)?;
+        let inherited = Some(self.progress.inherited).filter(|it| *it > 0);
+        w.put(if inherited.is_some() { &MIGRATED } else { &MAGIC })?;
         w.u64(self.log)?;
         w.u64(self.progress.through)?;
+        inherited.into_iter().try_for_each(|position| w.u64(position))?;
         w.varint(self.progress.skipped.len() as u64)?;
         for Skipped { positions, why } in &self.progress.skipped {
             w.u64(positions.start)?;

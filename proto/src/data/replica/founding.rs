@@ -62,6 +62,8 @@ pub(super) struct Founding {
     mute: BTreeMap<EntityId, Option<Instant>>,
     /// This node had a copy, and has lost it: it pledges to no proposal.
     pub had_log: bool,
+    /// It proposes nothing, and takes back what it has: the mesh could not tell others of its log.
+    pub abstains: bool,
     /// It would have pledged in the last step.
     refuses: bool,
     /// When it stops waiting for a copy to show up.
@@ -79,6 +81,7 @@ impl Founding {
             may_exist: false,
             mute: BTreeMap::new(),
             had_log: false,
+            abstains: false,
             refuses: false,
             until: None,
         }
@@ -142,10 +145,10 @@ impl Founding {
         self.stand = match (self.stand, first) {
             (Stand::Pledged(_), Some((_, log))) if planted!(PledgeMoves) => Stand::Pledged(log),
             (Stand::Pledged(log), _) if says(Stand::Proposes(log)) || says(Stand::Names(log)) => self.stand,
-            (Stand::Proposes(_) | Stand::Names(_), _) if is_first => self.stand,
+            (Stand::Proposes(_) | Stand::Names(_), _) if is_first && !self.abstains => self.stand,
             (_, Some(_)) if self.had_log => Stand::Blank,
             (_, Some((_, log))) => Stand::Pledged(log),
-            _ if self.learners.contains(&self.me) => Stand::Blank,
+            _ if self.abstains || self.learners.contains(&self.me) => Stand::Blank,
             _ if matches!(&self.voters, Voters::These(nodes) if !nodes.contains(&self.me)) => Stand::Blank,
             _ => {
                 self.number = self.number.wrapping_add(1);
@@ -264,6 +267,17 @@ mod tests {
             founding.may_exist = may_exist;
             assert_eq!(founding.step(&others, Some(&BTreeSet::new())).is_none(), may_exist);
         }
+    }
+
+    #[test]
+    fn a_node_that_abstains_takes_its_proposal_back_and_helps_with_another() {
+        let mut founding = Founding::new(node(0), Voters::Any(1), 7);
+        assert_eq!((founding.step(&BTreeMap::new(), None), founding.stand), (None, Stand::Proposes(8)));
+        founding.abstains = true;
+        let shown = BTreeSet::new();
+        assert_eq!((founding.step(&BTreeMap::new(), Some(&shown)), founding.stand), (None, Stand::Blank));
+        let others = [(node(1), Stand::Proposes(50))].into();
+        assert_eq!((founding.step(&others, Some(&shown)), founding.stand), (None, Stand::Pledged(50)));
     }
 
     #[test]

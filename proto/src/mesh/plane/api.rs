@@ -291,6 +291,8 @@ pub enum Event {
         call: u64,
         /// `None`: all have left.
         until: Option<Instant>,
+        /// The parts that were said unasked, and have found no room. What they had said before stands, and they are tried each minute.
+        refused: Vec<Vec<u8>>,
     },
 }
 

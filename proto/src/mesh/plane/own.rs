@@ -336,7 +336,8 @@ impl MeshPlane {
     /// Answers [`Command::Held`](super::Command::Held), after what was said before it has come to the flood.
     pub(super) fn tell_what_is_held(&mut self) {
         for call in self.own.asks.drain(..) {
-            self.events.push_back(Event::Held { call, until: self.flood.held_until(&self.me, TAGS) });
+            let (until, refused) = (self.flood.held_until(&self.me, TAGS), self.own.refused.keys().cloned());
+            self.events.push_back(Event::Held { call, until, refused: refused.collect() });
         }
     }
 

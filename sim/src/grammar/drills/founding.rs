@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use net_sdk::{LogError, Mesh, pred, rt};
+use net_sdk::{Guard, LogError, Mesh, Right, pred, rt};
 
 use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
@@ -280,17 +280,39 @@ pub(super) fn clients_first(crew: &mut Crew) -> Outcome {
     crew.wait("one: a node that is cut off founds no second log", 3 * WATCH, &calls)
 }
 
-/// Its application has taken all tags, so nobody would know of its log while it is away. It founds one only when there is room, or if it is named.
-pub(super) fn untagged(crew: &mut Crew) -> Outcome {
+/// The application of a node opens channels until it has no tag left.
+fn takes_all_tags(crew: &mut Crew, node: u32) -> Outcome<Vec<impl Send + use<>>> {
     VOTERS.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
-    let (mesh, id) = (crew.mesh(1)?, crew.id(1));
-    let channels = crew.on(1, "error: channels open", async move {
+    let mesh = crew.mesh(node)?;
+    crew.on(node, "error: channels open", async move {
         let mut all = Vec::new();
-        while let Ok(channel) = mesh.channel(&format!("{:x}", all.len())).open().await {
+        while let Ok(channel) = mesh.channel(format!("{:x}", all.len())).open().await {
             all.push(channel);
         }
         all
-    })?;
+    })
+}
+
+/// That node holds up no other founder, though its id is the smallest. Nor does one wait whose tag is only not shown, for want of a right.
+pub(super) fn beside_untagged(crew: &mut Crew) -> Outcome {
+    if crew.case([false, true]) {
+        crew.takes_root()?;
+        let (mesh, root) = (crew.mesh(DESK)?, crew.root());
+        crew.mesh(1)?;
+        let guard = Guard::new([Right::Host]);
+        crew.does(DESK, "error: a guard is set", async move { mesh.guard_all(&root, "*", guard).await })?;
+        crew.world.run_for(WATCH)?;
+        return crew.open_as(&[1], &|log| log.replicas(1));
+    }
+    let mut order = VOTERS;
+    order.sort_by_key(|node| crew.id(*node));
+    let _channels = takes_all_tags(crew, order[0])?;
+    crew.open_as(&order, &|log| log.replicas(2))
+}
+
+/// Nobody would know of its log while it is away. So it founds one only when there is room, or if it is named.
+pub(super) fn untagged(crew: &mut Crew) -> Outcome {
+    let (channels, id) = (takes_all_tags(crew, 1)?, crew.id(1));
     if crew.case([false, true]) {
         return crew.open_as(&[1], &|log| log.voters([id]));
     }

@@ -153,9 +153,13 @@ pub(super) fn under_load(crew: &mut Crew) -> Outcome {
     crew.agree(&[2], &[Kind::Poison])
 }
 
-/// Member 1 has its state open for a moment, between two looks of member 2, and leaves a snapshot for all.
 fn leaves_snapshot(crew: &mut Crew) -> Outcome {
     fall_short(crew, 0)?;
+    passes_on_whole(crew)
+}
+
+/// Member 1 has its state open for a moment, between two looks of member 2, and leaves a snapshot for all.
+fn passes_on_whole(crew: &mut Crew) -> Outcome {
     [1, 2].into_iter().try_for_each(|node| trims(crew, node))?;
     crew.compute(&[2], LENIENT)?;
     crew.world.run_for(MINUTE + 2 * WATCH)?;
@@ -196,6 +200,34 @@ pub(super) fn crossed(crew: &mut Crew) -> Outcome {
     crew.trim(&[2])?;
     crew.agree(&[2], &[Kind::Marked])?;
     crew.agree(crew.states.contains_key(&1).then_some(1).as_slice(), &[Kind::Heavy])
+}
+
+/// That snapshot would cost it a record, which the open state of member 1 has. It fetches that over a slow link, while its disk fills.
+pub(super) fn pressed(crew: &mut Crew) -> Outcome {
+    fall_short(crew, 10)?;
+    passes_on_whole(crew)?;
+    apart(crew, &[Kind::Plain, Kind::Novel, Kind::Plain, Kind::Plain])?;
+    crew.agree(&[2], &[Kind::Marked])?;
+    [2, 1].into_iter().try_for_each(|node| crew.closes(node))?;
+    crew.open(&[1])?;
+    crew.compute(&[1], LENIENT)?;
+    crew.agree(&[1], &[])?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    all_lose(crew, Kind::Novel)?;
+    crew.open(&VOTERS)?;
+    trims(crew, 2)?;
+    crew.elects(3)?;
+    crew.compute(&[1], LENIENT)?;
+    crew.world.run_for(WATCH)?;
+    crew.world.set_links(1, 2, &LinkConfig { rate: Some(40_000), queue: 4_000, ..LinkConfig::delay(ms(5)) });
+    let room = crew.case([8 << 20, 10 << 20]);
+    Disk::share(&[RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(2, which)).each_ref(), room);
+    crew.compute(&[2], LENIENT)?;
+    for _ in 0..200 {
+        crew.appends(2, Kind::Plain, 3 * LARGE)?;
+        crew.world.run_for(ms(60))?;
+    }
+    crew.rests(1)
 }
 
 /// Only a voter that is away has a record behind that snapshot. It waits for that, and so do its own snapshots.
@@ -273,6 +305,15 @@ pub(super) fn undone(crew: &mut Crew) -> Outcome {
 
 /// It heals while a short snapshot of the same position is written, and is closed before both files have the new state.
 pub(super) fn closed(crew: &mut Crew) -> Outcome {
+    closed_before(crew, LENIENT)
+}
+
+/// The same, and the next program is an update.
+pub(super) fn closed_for_update(crew: &mut Crew) -> Outcome {
+    closed_before(crew, NEW_LENIENT)
+}
+
+fn closed_before(crew: &mut Crew, program: u8) -> Outcome {
     fall_short(crew, 0)?;
     either_file(crew)?;
     crew.compute(&[1], LENIENT)?;
@@ -283,7 +324,7 @@ pub(super) fn closed(crew: &mut Crew) -> Outcome {
     crew.compute(&[2], LENIENT)?;
     [2, 1].into_iter().try_for_each(|node| crew.rests(node))?;
     crew.folder(2, STATE).mend(0);
-    crew.compute(&[2], LENIENT)?;
+    crew.compute(&[2], program)?;
     crew.agree(&[2], &[Kind::Poison])
 }
 

@@ -464,6 +464,9 @@ const ALL: &[(&str, &str, Drill)] = drills![
     ("the disk fails the reads of an open state again and again", states::unread),
     ("a state heals from a learner, or on one", healing::learner),
     ("the seed draws the changes of a database", database::drawn),
+    ("founders meet a node without a tag, or have none that is shown", founding::beside_untagged),
+    ("a state is closed for an update just as it has healed", healing::closed_for_update),
+    ("a disk fills while a short state holds its snapshots back", healing::pressed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

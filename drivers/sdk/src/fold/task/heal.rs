@@ -24,8 +24,8 @@ use rival::{Miss, Rival};
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// A member is left alone so many times as long as its state was fetched and computed: that may be in vain each time.
 const THRIFT: u32 = 4;
-/// So long own snapshots are held back for one that the state may heal from, and cannot yet.
-const HOPE: Duration = Duration::from_secs(600);
+/// So long own snapshots are held back for one that the state may heal from: while a member is full, and else.
+const HOPE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 /// So long the snapshot that this copy holds may take to be read.
 const READING: Duration = Duration::from_secs(120);
 /// For a round the log keeps so many bytes of records more,
@@ -46,13 +46,15 @@ pub(super) struct Healing<F> {
     next: rt::Instant,
     pause: Duration,
     failures: Failures,
+    /// Since when its own snapshots are held back.
+    withheld: Option<rt::Instant>,
 }
 
 /// What one round leaves to the next.
 #[derive(Clone, Default)]
 struct Failures {
-    /// The last snapshot that members pass on from which the state has not healed, though that seemed better; why not, and since when.
-    held: Option<(Progress, Miss, rt::Instant)>,
+    /// The last snapshot that members pass on which has seemed better, and would cost a record.
+    worse: Option<Progress>,
     /// Until when members are left alone.
     rests: BTreeMap<EntityId, rt::Instant>,
 }
@@ -90,20 +92,51 @@ pub(super) enum Step<F> {
 impl<F> Healing<F> {
     pub fn new() -> Self {
         let (next, pause, failures) = (rt::Instant::ZERO, PAUSES.0, Failures::default());
-        Self { is_wanted: false, count: 0, is_unwritten: false, round: None, next, pause, failures }
+        Self {
+            is_wanted: false,
+            count: 0,
+            is_unwritten: false,
+            round: None,
+            next,
+            pause,
+            failures,
+            withheld: None,
+        }
     }
 
     /// The next round is to begin as soon as it can.
-    pub fn hurry(&mut self) {
+    fn hurry(&mut self) {
         self.next = rt::Instant::ZERO;
         self.round.iter_mut().for_each(|round| round.is_stale = true);
     }
 
-    /// That of the snapshot which members pass on, if the state's own may replace that though it seems better. A full disk may wait for it.
-    pub fn passed_over(&self, shelf: &Shelf) -> Option<&Progress> {
-        let (held, miss, since) = self.failures.held.as_ref()?;
-        (*miss == Miss::Worse || *since + HOPE <= rt::now() || !shelf.group.status().full.is_empty())
-            .then_some(held)
+    /// Whether a snapshot of the state with this `progress` is to be held back, as it may heal from the one that members pass on. No round
+    /// decides for how long: one can take hours, and a full disk may wait for this.
+    pub fn withholds(&self, shelf: Option<&Shelf>, progress: &Progress) -> impl Future<Output = bool> + use<F>
+    where
+        F: Fold,
+    {
+        let is_patient = |shelf: &&Shelf| {
+            let is_pressed = !shelf.group.status().full.is_empty() && !net_proto::planted!(WithheldWhenFull);
+            self.withheld.is_none_or(|since| rt::now() < since + if is_pressed { HOPE.0 } else { HOPE.1 })
+        };
+        let shelf =
+            shelf.filter(|_| progress.is_short() && !net_proto::planted!(ShortPassedOn)).filter(is_patient);
+        let asked = shelf.map(|shelf| (shelf.clone(), progress.clone(), self.failures.worse.clone()));
+        async move {
+            let Some((shelf, progress, worse)) = asked else { return false };
+            held::<F>(&shelf, &progress).await.is_some_and(|held| Some(held) != worse)
+        }
+    }
+
+    /// What has become of a snapshot for the others.
+    pub fn offered(&mut self, is_withheld: bool, is_offered: bool) {
+        if is_withheld {
+            self.withheld.get_or_insert_with(rt::now);
+            self.hurry();
+        } else if is_offered {
+            self.withheld = None;
+        }
     }
 
     /// No round begins or ends for a state that readers do not see. Cancel safe.
@@ -192,7 +225,7 @@ impl<F: Fold> Task<F> {
         let is_stale = healing.round.take().is_some_and(|round| round.is_stale);
         healing.next = if is_stale { rt::now() } else { rt::now() + healing.pause };
         healing.pause = PAUSES.1.min(healing.pause * 2);
-        if failures.held != healing.failures.held && matches!(failures.held, Some((_, Miss::Worse, _))) {
+        if failures.worse != healing.failures.worse {
             tracing::warn!(
                 fold = F::NAME,
                 "the snapshot of another member has records that this state lacks, but is not taken, as it lacks others: `skipped()` names them"
@@ -201,6 +234,7 @@ impl<F: Fold> Task<F> {
             self.again = self.again.map(|_| rt::now());
         }
         healing.failures = failures;
+        healing.withheld.take_if(|_| better.is_some());
         let Some(Rival { state, progress, size, .. }) = better else {
             let may_heal = healing.is_unwritten;
             self.shared.tell(|news| news.may_heal = may_heal);
@@ -226,17 +260,6 @@ impl<F: Fold> Task<F> {
     }
 }
 
-/// Whether a state with this `progress` may heal from the snapshot that members pass on. Until it has tried, its own must not replace that.
-pub(super) async fn is_surpassed<F: Fold>(
-    shelf: &Shelf,
-    progress: &Progress,
-    passed_over: Option<&Progress>,
-) -> bool {
-    progress.is_short()
-        && !net_proto::planted!(ShortPassedOn)
-        && held::<F>(shelf, progress).await.is_some_and(|held| Some(&held) != passed_over)
-}
-
 /// How far the snapshot goes that members pass on, if that [seems better](seems_better).
 async fn held<F: Fold>(shelf: &Shelf, own: &Progress) -> Option<Progress> {
     let head = shelf.snapshot(|answer| Ask::Head(F::NAME.into(), answer)).await?;
@@ -256,20 +279,12 @@ async fn search<F: Fold>(shared: Arc<Shared<F>>, mut failures: Failures) -> Find
     let better = async {
         let shelf = shared.log.shelf().filter(|_| !net_proto::planted!(NeverHealed))?;
         let (status, own) = (shelf.group.status(), shared.after(0).await.ok()?.held.progress.clone());
-        if let Some(head) = held::<F>(shelf, &own).await {
-            let before = failures.held.take().filter(|(tried, ..)| *tried == head);
+        if let Some(head) = held::<F>(shelf, &own).await.filter(|it| Some(it) != failures.worse.as_ref()) {
             let load = async { rt::timeout(READING, shelf.load(F::NAME, None)).await.ok()? };
-            let tried = match before {
-                Some((_, Miss::Worse, _)) => Err(Miss::Worse),
-                _ => Box::pin(Rival::of(load, &shared, status.log)).await,
-            };
-            // A good one may still fail at the last records.
-            let is_worse =
-                tried.as_ref().is_err_and(|miss| *miss == Miss::Worse || net_proto::planted!(DelayIsWorse));
-            let since = before.map_or_else(rt::now, |(.., since)| since);
-            failures.held = Some((head, if is_worse { Miss::Worse } else { Miss::NotNow }, since));
-            if tried.is_ok() {
-                return tried.ok();
+            match Box::pin(Rival::of(load, &shared, status.log)).await {
+                Ok(rival) => return Some(rival),
+                Err(Miss::NotNow) if !net_proto::planted!(DelayIsWorse) => {}
+                Err(_) => failures.worse = Some(head),
             }
         }
         failures.rests.retain(|_, until| rt::now() < *until);

@@ -301,7 +301,8 @@ impl Task {
             self.wanted.clone_from(&nodes);
             self.command(Command::Want { seat, nodes });
         }
-        if let Some([nodes, blank]) = shown {
+        if let Some(([nodes, blank], abstains)) = shown {
+            self.copy.abstain(abstains);
             self.copy.handle_blank(blank);
             self.copy.handle_shown(now, nodes);
         }

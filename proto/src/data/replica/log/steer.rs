@@ -93,6 +93,8 @@ pub(super) struct Steering {
     is_on_trial: bool,
     /// Who the mesh says has opened the name, and has no copy.
     blank: BTreeSet<EntityId>,
+    /// See [`Replicated::abstain`].
+    abstains: bool,
     /// The distance that a leader was told: in which term, over which link.
     told: Option<(u64, u64, Option<Duration>)>,
     /// The term and the list for which no better voters were found.
@@ -401,6 +403,11 @@ impl Replicated {
 
     // --- what follows from it
 
+    /// While this is so, the node founds no log, and leaves that to the others. It counts from the next [`Self::handle_shown`] on.
+    pub const fn abstain(&mut self, is_so: bool) {
+        self.steering.abstains = is_so;
+    }
+
     /// Tells the founding who does not answer, and who wants no vote.
     pub(super) fn before_founding(&mut self, now: Instant) {
         if !matches!(self.phase, Phase::Blank(_)) {
@@ -412,6 +419,7 @@ impl Replicated {
         let is_renewed = self.others.values().any(|it| it.stand == Some(Stand::Renews));
         let Phase::Blank(founding) = &mut self.phase else { return };
         founding.misses(now, mute.into_iter());
+        founding.abstains = self.steering.abstains;
         founding.may_exist = may_exist || is_renewed && !planted!(RenewalBlank);
         let sites = self.others.iter().map(|(node, other)| (*node, &other.standing.site));
         let sites = sites.chain([(self.me, &self.steering.site)]);
