@@ -431,7 +431,8 @@ async fn tend(
                 _ => true,
             };
             if had_copy != has_copy || lacks_tag && status.log.is_none() {
-                let has_warned = std::mem::replace(&mut lacks_tag, node.replicas.lacks_room(&name).await);
+                let has_warned =
+                    std::mem::replace(&mut lacks_tag, !node.hidden && node.replicas.lacks_room(&name).await);
                 if lacks_tag && !has_warned {
                     tracing::warn!(log = %name, "this node has no tag left for a replicated log, so it founds that only with named voters: name them on all nodes, or have it offer less");
                 }

@@ -637,7 +637,10 @@ impl<F: Fold> Task<F> {
         }
         match result {
             Ok(Ok(Durable { is_offered, is_withheld, is_in_both })) => {
-                self.healing.offered(is_withheld, is_offered);
+                // A full disk may wait for the next attempt.
+                if self.healing.offered(is_withheld, is_offered) {
+                    self.pause = PAUSES.0;
+                }
                 if let Some(slot) = slot {
                     if !fits || is_in_both == Some(false) {
                         self.slots = Slots::default();

@@ -83,16 +83,18 @@ impl Progress {
     /// their migrations they are taken to have refused alike.
     fn has_inherited_cost(&self, other: &Self) -> bool {
         let [end, alike] = [self, other].map(|it| it.inherited.saturating_add(1));
-        let has = |of: &Self, positions, due: Outcome| of.outcomes(positions).any(|(_, it)| it == due);
-        let mut refused = self
+        let has = |positions, due: Outcome| other.outcomes(positions).any(|(_, it)| it == due);
+        let may_have = |it: Range<u64>| {
+            has(it.start.max(alike)..it.end, Outcome::Forgotten) || has(it, Outcome::Applied)
+        };
+        let refused = self
             .skipped()
             .filter(|it| it.is_refused())
             .map(|it| it.positions.start..it.positions.end.min(end));
-        has(self, alike..end, Outcome::Forgotten)
-            || refused.any(|it| {
-                has(other, it.start.max(alike)..it.end, Outcome::Forgotten)
-                    || has(other, it, Outcome::Applied)
-            })
+        let edges = Vec::from_iter(self.outcomes(alike..end).chain([(end, Outcome::Coming)]));
+        let forgotten =
+            edges.iter().zip(edges.iter().skip(1)).filter(|((_, it), _)| *it == Outcome::Forgotten);
+        refused.chain(forgotten.map(|((start, _), (end, _))| *start..*end)).any(may_have)
     }
 
     fn unseen(&self) -> impl Iterator<Item = &Skipped> {
@@ -235,6 +237,7 @@ mod tests {
         let (mut old, mut short) = (aged(&[Applied, Refused, Applied]), aged(&[Lost, Applied, Applied]));
         old.migrate();
         assert!(!old.surpasses(&short), "it has forgotten what it has refused");
+        assert!(old.surpasses(&progress(&[Lost; 4 * MAX_SKIPPED])), "that has none of those records");
         short.migrate();
         assert!(old.surpasses(&short), "the same program has run for both");
 
@@ -249,6 +252,9 @@ mod tests {
         let aged = |early: &[Turn]| [early, &later].concat();
         let merged = aged(&[Unreadable, Applied, Applied, Unreadable]);
         let lost = |count| [Lost, Applied].repeat(count);
+        // Its last range has just taken the place of a lost one.
+        let early = [Unreadable, Applied, Lost, Applied, Unreadable];
+        let overwritten = [&lost(14)[..], &early, &[Applied, Refused].repeat(MAX_SKIPPED - 16)].concat();
         for (own, other, due) in [
             (aged(&[Applied; 4]), merged.clone(), true),
             (aged(&[Unreadable, Applied, Applied, Applied]), merged.clone(), true),
@@ -259,6 +265,11 @@ mod tests {
             (aged(&lost(15)), lost(17), true),
             // It remembers only 16 of them.
             (aged(&lost(17)), lost(17), false),
+            (
+                overwritten,
+                [&lost(14)[..], &[Unreadable, Applied, Applied, Applied, Unreadable, Lost]].concat(),
+                false,
+            ),
         ] {
             assert_eq!(progress(&own).surpasses(&progress(&other)), due, "{:?}", &own[..4]);
         }

@@ -152,7 +152,11 @@ impl Progress {
 
     /// Whether some of those may have been lost or unreadable, as no more could stay.
     pub(super) fn may_have_forgotten_lacks(&self) -> bool {
-        self.skipped.len() == MAX_SKIPPED && self.lasting() == LASTING
+        // The last place may just have gone from a lost range to a second unreadable one in a row.
+        let is_taken = |it: &Skipped| !it.is_refused();
+        self.skipped.len() == MAX_SKIPPED
+            && self.lasting() >= LASTING - 1
+            && self.skipped.get(LASTING - 1).is_some_and(is_taken)
     }
 
     /// The newest records that were skipped, in order; before them up to 16 ranges of older ones that were lost or unreadable.

@@ -129,14 +129,16 @@ impl<F> Healing<F> {
         }
     }
 
-    /// What has become of a snapshot for the others.
-    pub fn offered(&mut self, is_withheld: bool, is_offered: bool) {
+    /// What has become of a snapshot for the others. Whether it is the first in a row that is held back.
+    pub fn offered(&mut self, is_withheld: bool, is_offered: bool) -> bool {
+        let is_first = is_withheld && self.withheld.is_none();
         if is_withheld {
             self.withheld.get_or_insert_with(rt::now);
             self.hurry();
         } else if is_offered {
             self.withheld = None;
         }
+        is_first
     }
 
     /// No round begins or ends for a state that readers do not see. Cancel safe.
