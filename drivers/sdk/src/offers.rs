@@ -357,11 +357,11 @@ impl Offers {
         self.say(|said| said.names.keys().map(|(name, _)| name).chain(&said.closed).cloned().collect());
     }
 
-    /// `change` answers of which names something else may have to be said.
-    fn say(&self, change: impl FnOnce(&mut Said) -> BTreeSet<String>) -> bool {
+    /// `edit` answers of which names something else may have to be said.
+    fn say(&self, edit: impl FnOnce(&mut Said) -> BTreeSet<String>) -> bool {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         let (_, kind) = self.what.said_as();
-        for name in change(&mut said) {
+        for name in edit(&mut said) {
             said.update(kind, &self.sight, &name);
         }
         // In the order of the changes: what is told last holds.
