@@ -136,6 +136,8 @@ pub(super) struct Lacks {
     pub kind: (&'static str, u8),
     pub through: u64,
     pub positions: BTreeSet<u64>,
+    /// Those, and the ones that it has refused.
+    pub skipped: BTreeSet<u64>,
 }
 
 /// An open state of any program.
@@ -168,6 +170,7 @@ impl<const PROGRAM: u8> State for Folded<Tally<PROGRAM>> {
                 kind: (Tally::<PROGRAM>::NAME, Tally::<PROGRAM>::VERSION),
                 through: state.through(),
                 positions,
+                skipped: state.skipped().flat_map(|it| it.positions.clone()).collect(),
             })
         })
     }
