@@ -51,10 +51,13 @@ enum Chance {
     Anyway,
 }
 
+/// The bytes of a file. An [image](Image) shares them until they change.
+pub(crate) type Shared = Arc<Vec<u8>>;
+
 #[derive(Clone, Debug, Default)]
 struct Inode {
-    medium: Vec<u8>,
-    view: Vec<u8>,
+    medium: Shared,
+    view: Shared,
     /// Not durable yet, in order, with the numbers of their operations.
     changes: Vec<(u64, Change)>,
     /// The length that a full disk has room for. What a sync that failed has written does not add to it.
@@ -122,7 +125,7 @@ fn part_of(op: StoreOp, luck: u64) -> Option<StoreOp> {
 /// What was synced of each file just before another one was made.
 #[derive(Debug)]
 pub(crate) struct Image {
-    pub files: BTreeMap<String, Vec<u8>>,
+    pub files: BTreeMap<String, Shared>,
     pub new: String,
 }
 
@@ -154,7 +157,7 @@ impl Medium {
         let Some(mut inode) = self.files.remove(file) else { return };
         for (number, change) in std::mem::take(&mut inode.changes) {
             if !failed || chance(self.draw(Chance::Kept, number), 500_000) {
-                change.apply(&mut inode.medium);
+                change.apply(Arc::make_mut(&mut inode.medium));
             }
         }
         if !failed {
@@ -331,7 +334,8 @@ impl Disk {
                         let kept = end.saturating_sub(offset % SECTOR).min(data.len());
                         medium.injured += 1;
                         if kept > 0 {
-                            Change::Write { offset, data: data[..kept].to_vec() }.apply(&mut inode.medium);
+                            Change::Write { offset, data: data[..kept].to_vec() }
+                                .apply(Arc::make_mut(&mut inode.medium));
                         }
                     }
                     Change::Write { offset, data }
@@ -341,10 +345,10 @@ impl Disk {
                         let kept =
                             sectors(offset, &data).filter(|(at, _)| chance(mix(luck ^ *at as u64), 700_000));
                         kept.for_each(|(offset, it)| {
-                            Change::Write { offset, data: it.into() }.apply(&mut inode.medium)
+                            Change::Write { offset, data: it.into() }.apply(Arc::make_mut(&mut inode.medium))
                         });
                     }
-                    change if hit(Chance::Kept, 500_000) => change.apply(&mut inode.medium),
+                    change if hit(Chance::Kept, 500_000) => change.apply(Arc::make_mut(&mut inode.medium)),
                     _ => {}
                 }
             }
@@ -379,8 +383,8 @@ impl Disk {
                 let here = inode.medium.len() as u64 * 8;
                 if bit < here {
                     let (byte, mask) = ((bit / 8) as usize, 1 << (bit % 8));
-                    inode.medium[byte] ^= mask;
-                    if let Some(seen) = inode.view.get_mut(byte) {
+                    Arc::make_mut(&mut inode.medium)[byte] ^= mask;
+                    if let Some(seen) = Arc::make_mut(&mut inode.view).get_mut(byte) {
                         *seen ^= mask;
                     }
                     return;
@@ -397,10 +401,21 @@ impl Disk {
         self.medium().faults.remove(&number);
     }
 
-    /// Whether nothing makes its operations fail or wait now, but a lack of room.
-    pub(crate) fn is_well(&self) -> bool {
+    /// What makes its operations fail or wait now, but for a lack of room.
+    pub(crate) fn troubles(&self) -> Vec<String> {
         let Medium { faults, stalled, doomed, unreadable, lacks_handles, .. } = &*self.medium();
-        faults.is_empty() && stalled.is_none() && doomed.is_empty() && unreadable.is_empty() && !lacks_handles
+        let mut all = Vec::from_iter(faults.values().map(|fault| format!("{fault:?}")));
+        all.extend(stalled.iter().map(|_| "it hangs".into()));
+        all.extend(doomed.iter().map(|file| format!("the next sync of {file} fails")));
+        all.extend(unreadable.iter().map(|file| format!("{file} cannot be read")));
+        all.extend(lacks_handles.then(|| "no file can be opened".into()));
+        all
+    }
+
+    /// Bytes for which it has room, if that is limited.
+    pub(crate) fn room(&self) -> Option<u64> {
+        let medium = self.medium();
+        (medium.size < u64::MAX).then(|| medium.free())
     }
 
     pub(crate) fn operations(&self) -> u64 {
@@ -414,7 +429,7 @@ impl Disk {
 
     /// What a file shows now.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        self.medium().files.get(name).map(|inode| inode.view.clone())
+        self.medium().files.get(name).map(|inode| inode.view.to_vec())
     }
 
     /// What [`StoreOp::List`] would answer, in order. No fault hits that, and it counts as no operation.
@@ -452,8 +467,12 @@ impl Disk {
 
     /// Puts a durable file there.
     pub fn put(&self, name: &str, bytes: &[u8]) {
-        let inode =
-            Inode { medium: bytes.to_vec(), view: bytes.to_vec(), changes: Vec::new(), room: bytes.len() };
+        self.put_shared(name, Arc::new(bytes.into()));
+    }
+
+    /// The same with one of an image.
+    pub(crate) fn put_shared(&self, name: &str, bytes: Shared) {
+        let inode = Inode { room: bytes.len(), medium: bytes.clone(), view: bytes, changes: Vec::new() };
         self.medium().files.insert(name.into(), inode);
         self.medium().altered.insert(name.into());
     }
@@ -575,7 +594,7 @@ impl Holder {
                 }
                 let change = Change::Write { offset, data };
                 if let Some(inode) = medium.files.get_mut(&file) {
-                    change.apply(&mut inode.view);
+                    change.apply(Arc::make_mut(&mut inode.view));
                     if !lost {
                         inode.changes.push((number, change));
                     }
@@ -589,7 +608,7 @@ impl Holder {
                 self.known(medium, &file)?;
                 let (number, change) = (medium.done, Change::Truncate(len as usize));
                 if let Some(inode) = medium.files.get_mut(&file) {
-                    change.apply(&mut inode.view);
+                    change.apply(Arc::make_mut(&mut inode.view));
                     inode.changes.push((number, change));
                 }
                 Ok(Stored::Done)

@@ -16,6 +16,8 @@ use super::{live, note_panics};
 pub const PROGRESS: Duration = Duration::from_secs(30);
 /// Bytes of the stack of each thread: what a program's first one usually has, on which `world replay` runs.
 const STACK: usize = 8 << 20;
+/// One plan in so many is lived twice: a seed that is not the same run each time proves nothing, and cannot be replayed.
+const TWICE: usize = 61;
 
 /// What all plans of a search come to.
 #[derive(Default)]
@@ -61,12 +63,27 @@ fn live_all(
             {
                 let plan = queue.0(at);
                 let Ok(()) = sender.send(News::Began(at, plan.clone())) else { return };
-                _ = sender.send(News::Ended(at, live(&plan), marks::take()));
+                let (mut outcome, marks) = (live(&plan), marks::take());
+                if at % TWICE == TWICE - 1 {
+                    outcome = outcome.and_then(|trace| repeats(&plan, trace));
+                }
+                _ = sender.send(News::Ended(at, outcome, marks));
             }
         };
         thread::Builder::new().stack_size(STACK).spawn(work).map_err(|e| format!("no thread begins: {e}"))?;
     }
     Ok(receiver)
+}
+
+/// Lives a plan again that has left this trace. Its marks do not count twice.
+fn repeats(plan: &Plan, trace: u64) -> Result<u64, Failure> {
+    let (again, _) = (live(plan), marks::take());
+    if again == Ok(trace) {
+        return Ok(trace);
+    }
+    let how = again.map_or_else(|it| format!("fails {}", it.brief()), |_| "leaves another trace".into());
+    let what = format!("NOT DETERMINISTIC: it has passed, and a second run {how}");
+    Err(Failure { at: Duration::ZERO, node: None, what })
 }
 
 fn report(plan: &Plan, failure: &Failure) -> Result<(), String> {

@@ -145,10 +145,17 @@ impl Crew {
         }
     }
 
-    /// Its steps so far, and how each member stands.
+    /// Its steps so far, and how each member stands, with its disks.
     pub fn report(&self) -> String {
         let mut lines = self.diary.clone();
         for (node, Program { log, .. }) in self.programs.iter().filter(|(node, _)| **node != DESK) {
+            for which in [RECORDS, SNAPSHOTS, STATE] {
+                let folder = self.folder(*node, which);
+                let room = folder.room().map(|bytes| format!("room for {bytes} bytes"));
+                lines.extend(
+                    folder.troubles().iter().chain(&room).map(|it| format!("{node}, disk{which}: {it}")),
+                );
+            }
             // Not by a call: a world that has failed runs no more.
             let Some(status) = log.as_ref().map(ReplicatedLog::status) else {
                 let [records, snapshots] = [RECORDS, SNAPSHOTS].map(|which| self.files(*node, which, ""));
@@ -173,8 +180,9 @@ impl Crew {
 
     /// Whether nothing is wrong with a member that stands so, nor with its disks.
     pub fn is_well(&self, node: u32, status: &Status) -> bool {
-        let is_sound =
-            [RECORDS, SNAPSHOTS, STATE].into_iter().all(|which| self.folder(node, which).is_well());
+        let is_sound = [RECORDS, SNAPSHOTS, STATE]
+            .into_iter()
+            .all(|which| self.folder(node, which).troubles().is_empty());
         is_sound && status.is_current && status.stall().is_none()
     }
 

@@ -8,7 +8,7 @@ use net_proto::time::Instant;
 
 use super::marks::IMAGINED;
 use super::promises::is_copy;
-use crate::disk::{Disk, Image};
+use crate::disk::{Disk, Image, Shared};
 use crate::fleet::identity;
 use crate::grammar::work::{Verdict, ms};
 use crate::sometimes;
@@ -17,10 +17,10 @@ use crate::world::World;
 /// The term of a copy with these files, the last position that it knows to be committed, and the last one that it has.
 fn open<'a>(
     me: EntityId,
-    files: impl Iterator<Item = (&'a String, &'a Vec<u8>)>,
+    files: impl Iterator<Item = (&'a String, &'a Shared)>,
 ) -> Result<(u64, u64, u64), String> {
     let disk = Disk::new(0, 0);
-    files.for_each(|(name, bytes)| disk.put(name, bytes));
+    files.for_each(|(name, bytes)| disk.put_shared(name, bytes.clone()));
     let (mut copy, mut holder) =
         (Replicated::new(me, Opening::Join(Voters::Any(3)), Sizes::default(), 1), disk.hold());
     while copy.copy().is_none()
@@ -45,7 +45,7 @@ fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
             "outage: {new} replaces the records from {first} on; if it is lost, they are back up to {end}"
         ));
     }
-    let then = match open(me, files.iter().chain([(new, &Vec::new())])) {
+    let then = match open(me, files.iter().chain([(new, &Shared::default())])) {
         Ok(now) if now.0 >= term && now.1 >= committed => return Ok(()),
         Ok(now) => format!("has term {} and {} committed", now.0, now.1),
         Err(why) => format!("does not open: {why}"),
