@@ -186,7 +186,7 @@ async fn is_successor<F: Fold>(snapshot: &Snapshot, old: u8) -> bool {
 
 /// Whether the copy comes as far as a snapshot `through` this position: no state is ahead of its log, and what that snapshot has skipped may be among the records
 /// in between. It is waited for only while it gets on. It may need room, and for that a snapshot of a fold that is opened after this one.
-async fn catches_up(log: &Log, shelf: &Shelf, through: u64) -> Result<bool, LogError> {
+pub(super) async fn catches_up(log: &Log, shelf: &Shelf, through: u64) -> Result<bool, LogError> {
     let mut before = None;
     loop {
         let reached = log.inner().reached();

@@ -41,8 +41,8 @@ fn unhealed(crew: &mut Crew) -> Outcome<Option<String>> {
         let is_had = |position: &u64| *position <= one.through && !one.positions.contains(position);
         one.kind == other.kind
             && one.positions.is_subset(&other.positions)
-            // Else an earlier version may have refused a record that the other one has.
-            && one.skipped.is_subset(&other.skipped)
+            // Else the other one would give up a record that its program takes.
+            && one.inherited.is_subset(&other.skipped)
             && other.positions.iter().any(is_had)
     };
     Ok(all.iter().find_map(|(node, status, own)| {

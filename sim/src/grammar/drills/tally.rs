@@ -35,6 +35,9 @@ pub(super) const NARROW: u8 = 8;
 pub(super) const VARIED: u8 = 9;
 /// and version 2 with a bug: its `apply` refuses marked records, which versions 1 and 3 take.
 pub(super) const BUGGY: u8 = 10;
+/// Why `apply` refuses a record, each with the only version that does.
+const TOO_BOLD: (&str, u8) = ("it is too bold", 1);
+const BUG: (&str, u8) = ("a bug of version 2", 2);
 /// Bytes that a heavy record adds to a state.
 pub(super) const WEIGHT: u64 = 96 << 10;
 
@@ -66,7 +69,11 @@ impl Kind {
     /// The same with a number, and padding in which no stretch could take the place of another one.
     pub fn numbered(self, number: usize, size: usize) -> Vec<u8> {
         let mut bytes = format!("a record: {self:?} {number}").into_bytes();
-        bytes.extend((bytes.len()..size).map(|at| 128 + ((at + at / 127 + number) % 127) as u8));
+        // The same 127 values again and again, each time turned by one more.
+        let values: [u8; 254] = std::array::from_fn(|at| 128 + (at % 127) as u8);
+        while let Some(at) = Some(bytes.len()).filter(|at| *at < size) {
+            bytes.extend(&values[(at + at / 127 + number) % 127..][..(127 - at % 127).min(size - at)]);
+        }
         bytes
     }
 }
@@ -88,11 +95,11 @@ impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
     };
 
     fn apply(&mut self, position: u64, _: Duration, kind: Kind) -> Result<(), String> {
-        if kind == Kind::Bold && Self::VERSION == 1 {
-            return Err("it is too bold".into());
+        if kind == Kind::Bold && Self::VERSION == TOO_BOLD.1 {
+            return Err(TOO_BOLD.0.into());
         }
         if kind == Kind::Marked && PROGRAM == BUGGY {
-            return Err("a bug of version 2".into());
+            return Err(BUG.0.into());
         }
         self.applied.extend((PROGRAM != VARIED).then_some(position));
         match kind {
@@ -138,6 +145,8 @@ pub(super) struct Lacks {
     pub positions: BTreeSet<u64>,
     /// Those, and the ones that it has refused.
     pub skipped: BTreeSet<u64>,
+    /// Of these, what an earlier version has refused for it.
+    pub inherited: BTreeSet<u64>,
 }
 
 /// An open state of any program.
@@ -166,11 +175,15 @@ impl<const PROGRAM: u8> State for Folded<Tally<PROGRAM>> {
             let state = fold.read().await.ok().filter(|it| it.skipped().count() < MAX_SKIPPED)?;
             let unseen = state.skipped().filter(|it| it.is_lost() || it.is_unreadable());
             let positions = unseen.flat_map(|it| it.positions.clone()).collect();
+            let version = Tally::<PROGRAM>::VERSION;
+            let is_old = |why: &str| [TOO_BOLD, BUG].iter().any(|it| why.contains(it.0) && it.1 < version);
+            let inherited = state.skipped().filter(|it| is_old(&it.why));
             Some(Lacks {
-                kind: (Tally::<PROGRAM>::NAME, Tally::<PROGRAM>::VERSION),
+                kind: (Tally::<PROGRAM>::NAME, version),
                 through: state.through(),
                 positions,
                 skipped: state.skipped().flat_map(|it| it.positions.clone()).collect(),
+                inherited: inherited.flat_map(|it| it.positions.clone()).collect(),
             })
         })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use net_proto::fold::{Outcome, Progress, Snapshot};
 
-use crate::fold::restored::{Label, SEARCH};
+use crate::fold::restored::{Label, SEARCH, catches_up};
 use crate::fold::task::{BATCH, PANICKED, can_miss, give_way, turn};
 use crate::fold::{Fold, Shared, revive};
 use crate::log::{Entry, Log, Record, Start};
@@ -113,13 +113,6 @@ impl<F: Fold> Rival<F> {
 
 /// How far the state in use goes, once it has had the records up to this position. It is waited for while its copy gets on.
 async fn in_use<F: Fold>(shared: &Shared<F>, position: u64) -> Option<Progress> {
-    let (log, mut before) = (&shared.log, None);
-    while log.inner().reached() < position {
-        let reached = log.inner().reached();
-        if before.replace(reached) == Some(reached) {
-            return None;
-        }
-        rt::timeout(SEARCH, log.shelf()?.group.until_reached(position)).await.unwrap_or(Ok(())).ok()?;
-    }
+    catches_up(&shared.log, shared.log.shelf()?, position).await.ok().filter(|has_come| *has_come)?;
     Some(shared.through(position).await.ok()?.held.progress.clone())
 }
