@@ -119,6 +119,8 @@ struct Said {
     closed: BTreeSet<String>,
     /// How many were closed since they were last in doubt.
     closings: usize,
+    /// Some have had to give way, or have never had a place.
+    has_dropped: bool,
     parts: Vec<Part>,
     /// What no part has room for.
     waiting: Tags,
@@ -189,6 +191,7 @@ impl Said {
         while (!self.waiting.is_empty() || self.names.len() + self.closed.len() > CROWD)
             && let Some(name) = self.closed.pop_last()
         {
+            self.has_dropped = true;
             self.update(kind, sight, &name);
             self.place(kind);
         }
@@ -269,6 +272,7 @@ impl Offers {
     /// The node begins with copies of these replicated logs.
     pub(crate) fn find_closed(&self, names: BTreeSet<String>) {
         self.say(|said| {
+            said.has_dropped |= names.len() > CROWD;
             said.closed.extend(names.into_iter().take(CROWD));
             said.closed.clone()
         });
@@ -277,6 +281,11 @@ impl Offers {
     /// Whether it says that it has a copy of this name which is not open.
     pub(crate) fn has_closed(&self, name: &str) -> bool {
         self.said.lock().unwrap_or_else(PoisonError::into_inner).closed.contains(name)
+    }
+
+    /// Whether it may have such copies of which it says nothing, for want of room.
+    pub(crate) fn has_dropped_closed(&self) -> bool {
+        self.said.lock().unwrap_or_else(PoisonError::into_inner).has_dropped
     }
 
     /// Now and then all such copies, and else none. Those whose folders were removed must not take the places of others.

@@ -298,6 +298,7 @@ bugs! {
     AheadIsNone: "a state hears that there is no snapshot, as its copy has not caught up with that",
     UpdateOvertaken: "an update passes on no snapshot, if the last one of an old program has overtaken its first",
     RefusedTagTrusted: "a node founds a log by number though it has no tag left to tell of that",
+    WitnessHidesCopy: "a witness whose tag is missing lets others found a log of which it has a copy",
     NeverHealed: "a state stays without records though another member has one with them open",
     HealedAtCost: "a state gives up a record that was lost after the snapshot from which it heals",
     HealedUnheld: "a copy trims the records behind the snapshot that its state fetches to heal",

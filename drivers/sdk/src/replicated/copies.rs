@@ -83,8 +83,19 @@ pub(crate) async fn announce(mesh: &Mesh) {
     mesh.inner.replicas.find_closed(found);
 }
 
+/// Whether this node has a copy of a log that is not open here, whether its tags say so or not.
+pub(super) async fn has_closed(mesh: &Mesh, name: &str) -> bool {
+    look_again(mesh, vec![name.into()]).await;
+    let is_said = mesh.inner.replicas.has_closed(name);
+    let may_be_unsaid = !is_said && mesh.inner.replicas.has_dropped_closed();
+    let Some(dir) = mesh.inner.hosts.dir().filter(|_| may_be_unsaid) else { return is_said };
+    // To open the folder would make it.
+    names(mesh, dir).is_some_and(|all| all.iter().any(|it| it == name))
+        && has_records(mesh, &folder_of(dir, name), mesh.inner.runtime.now() + LISTING).await
+}
+
 /// Takes back what this node says of these copies, if they are closed and have been removed.
-pub(super) async fn look_again(mesh: &Mesh, mut logs: Vec<String>) {
+async fn look_again(mesh: &Mesh, mut logs: Vec<String>) {
     logs.retain(|name| mesh.inner.replicas.has_closed(name));
     let Some(dir) = mesh.inner.hosts.dir().filter(|_| !logs.is_empty()) else { return };
     // To open the folder would make it.

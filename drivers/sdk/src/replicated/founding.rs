@@ -4,6 +4,7 @@
 //! that asked first, and tells the other one, which waits for that as for everybody whose tag it knows.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -29,6 +30,15 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const REOPENS: Duration = Duration::from_secs(60);
 
 type Nodes = BTreeSet<EntityId>;
+
+/// Of questions to the witnesses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    /// It lasts until tags have [spread], so most of them come, and nobody has to be asked about those. Slow witnesses are heard meanwhile.
+    First,
+    /// Whom a witness names is asked, if its tag is still missing.
+    Second,
+}
 
 impl ReplicatedLogBuilder {
     /// The way out when dead nodes hold up a founding: these are gone for good, with their copies. While they cannot be reached, this node waits
@@ -113,21 +123,16 @@ pub(super) async fn witnessed(mesh: &Mesh, name: &str, dead: &[EntityId], founds
         // Most likely it has joined that log by then, and has to trouble nobody.
         pause(mesh, AGAIN).await;
     }
-    let (mut has_answered, mut has_warned) = (false, false);
+    let (mut round, mut has_warned, mut rivals) = (Round::First, false, Nodes::new());
     loop {
-        // Most tags come between the two rounds, and then nobody has to be asked about them.
-        let is_rival = move |id: &EntityId| has_answered && is_untold(mesh, name, dead, *id);
-        match ask(mesh, name, dead, founds, is_rival).await {
-            Ok(rivals) if has_answered => return rivals,
-            Ok(_) => {
-                has_answered = true;
-                pause(mesh, spread(mesh)).await;
-            }
+        match ask(mesh, name, dead, founds, round).await {
+            Ok(more) if round == Round::Second => return &rivals | &more,
+            Ok(first) => (round, rivals) = (Round::Second, first),
             Err(missing) => {
                 if !has_warned {
                     tracing::warn!(log = %name, ?missing, "no log is founded while most nodes with a directory do not answer, or one that may have founded it: if those nodes are gone for good, name them in `without`, or name the voters");
                 }
-                (has_answered, has_warned) = (false, true);
+                (round, has_warned) = (Round::First, true);
                 pause(mesh, AGAIN).await;
             }
         }
@@ -146,13 +151,7 @@ fn spread(mesh: &Mesh) -> Duration {
 /// Asks the witnesses, as the mesh shows for some seconds more who is cut off. `Ok`: the rivals that they name, and
 /// that have the name open. `Err`: too many did not answer, or name a rival that does not; these are the silent ones.
 /// So one that lies does no more than a silent one.
-async fn ask(
-    mesh: &Mesh,
-    name: &str,
-    dead: &[EntityId],
-    founds: bool,
-    is_rival: impl Fn(&EntityId) -> bool + Copy,
-) -> Result<Nodes, Nodes> {
+async fn ask(mesh: &Mesh, name: &str, dead: &[EntityId], founds: bool, round: Round) -> Result<Nodes, Nodes> {
     let all: Vec<EntityId> = mesh.inner.known.read(|known| {
         let nodes =
             known.nodes().take(if net_proto::planted!(ClientsWitness) { WITNESSES } else { usize::MAX });
@@ -161,7 +160,14 @@ async fn ask(
     });
     let hear = |id: EntityId| async move {
         let Some(word) = answer(mesh, name, id, founds).await else { return Err(Nodes::from([id])) };
-        let (open, silent) = check(mesh, name, word.noted.into_iter().filter(is_rival).collect()).await;
+        let mut untold =
+            Nodes::from_iter(word.noted.into_iter().filter(|it| is_untold(mesh, name, dead, *it)));
+        let is_rival = untold.remove(&id) && word.takes_part && !dead.contains(&id);
+        untold.retain(|_| round == Round::Second);
+        let (mut open, silent) = check(mesh, name, untold).await;
+        if is_rival && mesh.lets_host(id, name).await {
+            open.insert(id);
+        }
         if silent.is_empty() { Ok((id, open)) } else { Err(silent) }
     };
     let mut asked: FuturesUnordered<_> = all.iter().copied().map(hear).collect();
@@ -175,6 +181,15 @@ async fn ask(
             Some(Err(silent)) => missing.extend(silent),
             None => return Err(missing),
         }
+    }
+    if round == Round::First {
+        let others = async {
+            while let Some(answer) = asked.next().await {
+                rivals.extend(answer.map(|(_, open)| open).unwrap_or_default());
+            }
+            pending::<()>().await
+        };
+        _ = rt::first(others, pause(mesh, spread(mesh))).await;
     }
     Ok(rivals)
 }

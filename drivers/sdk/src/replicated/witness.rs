@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(super) struct Word {
     /// It has that log open itself, or a copy of it.
     pub(super) takes_part: bool,
-    /// Others that it has noted.
+    /// Those that it has noted; and itself if it has a copy, as its tag may be missing.
     pub(super) noted: Vec<EntityId>,
 }
 
@@ -89,8 +89,10 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
     if !mesh.lets_host(by, name).await {
         return Word::default();
     }
-    copies::look_again(mesh, vec![name.into()]).await;
-    let takes_part = open_copy(mesh, name).is_some() || mesh.inner.replicas.has_closed(name);
+    let is_closed = open_copy(mesh, name).is_none() && copies::has_closed(mesh, name).await;
+    let open = open_copy(mesh, name).map(|log| log.status());
+    let has_copy = is_closed || open.as_ref().is_some_and(|status| status.log.is_some());
+    let itself = (has_copy && !net_proto::planted!(WitnessHidesCopy)).then(|| mesh.id());
     let has_tag = is_announced(mesh, name, by);
     let mut notes = notes(mesh);
     if founds {
@@ -100,7 +102,8 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
         notes.add(by, name, Note::new(has_tag));
     }
     let noted = notes.0.iter().filter(|(id, names)| **id != by && names.contains_key(name));
-    Word { takes_part, noted: noted.map(|(id, _)| *id).take(ASKED).collect() }
+    let noted = itself.into_iter().chain(noted.map(|(id, _)| *id));
+    Word { takes_part: is_closed || open.is_some(), noted: noted.take(ASKED).collect() }
 }
 
 /// Removes the notes that are not needed any more, until there is none.

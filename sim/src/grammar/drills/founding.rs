@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use net_sdk::{Guard, LogError, Mesh, Right, pred, rt};
 
-use super::crew::{ALL, Crew, DESK, MINUTE, Outcome, RECORDS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, LOG, MINUTE, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
+use crate::LinkConfig;
 use crate::fleet::identity;
 use crate::grammar::work::ms;
 use crate::null::Null;
@@ -326,4 +327,40 @@ pub(super) fn untagged(crew: &mut Crew) -> Outcome {
     crew.cuts(1, true);
     let calls = crew.begin_to_open(&[2], &|log| log.replicas(1))?;
     crew.wait("one: nobody founds a log while its voter is cut off", 5 * WATCH, &calls)
+}
+
+/// The only copy is closed, and its node has no tag for that: they are all taken, or it has too many such copies. As a witness it says so
+/// itself, also behind the majority.
+pub(super) fn untold_copy(crew: &mut Crew) -> Outcome {
+    let (id, has_many) = (crew.id(SPARE), crew.case([false, true]));
+    let _channels = if has_many { None } else { Some(takes_all_tags(crew, SPARE)?) };
+    crew.open_as(&[SPARE], &|log| log.voters([id]))?;
+    crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.closes(SPARE)?;
+    if has_many {
+        crew.kills(SPARE);
+        let file = &crew.files(SPARE, RECORDS, "0")[0];
+        (0..512).for_each(|other| crew.world.disk(SPARE, format!("node/net-logs/{other}")).put(file, &[]));
+    }
+    for node in [1, 2, 3, SPARE] {
+        crew.mesh(node)?;
+    }
+    (DESK..SPARE).for_each(|node| crew.world.set_links(node, SPARE, &LinkConfig::delay(ms(40))));
+    // By then no witness has a note of it, and nobody remembers its tag.
+    crew.world.run_for(2 * MINUTE)?;
+    let has_tag = !crew.mesh(1)?.find_nodes(pred!(replica({ LOG }))).is_empty();
+    crew.holds("error: no tag tells of the copy", !has_tag)?;
+    let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
+    crew.wait("one: founders wait for a copy without a tag", 5 * WATCH, &calls)?;
+    crew.open(&[SPARE])?;
+    crew.have_opened(&VOTERS, &calls)?;
+    crew.has_all(1)
+}
+
+/// A node that takes no part in finding others shows no tag anyway. It founds a log whether there is room for one or not.
+pub(super) fn loner(crew: &mut Crew) -> Outcome {
+    crew.loner = Some(1);
+    let _channels = if crew.case([true, false]) { Some(takes_all_tags(crew, 1)?) } else { None };
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.appends(1, Kind::Plain, 0).map(drop)
 }

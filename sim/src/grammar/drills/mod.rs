@@ -467,6 +467,8 @@ const ALL: &[(&str, &str, Drill)] = drills![
     ("founders meet a node without a tag, or have none that is shown", founding::beside_untagged),
     ("a state is closed for an update just as it has healed", healing::closed_for_update),
     ("a disk fills while a short state holds its snapshots back", healing::pressed),
+    ("the only copy is closed, and has no tag", founding::untold_copy),
+    ("a founder takes no part in finding others", founding::loner),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
