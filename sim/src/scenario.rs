@@ -349,6 +349,11 @@ pub fn features(name: &str, nodes: u32, seed: u64) -> Vec<String> {
     }
 }
 
+/// Whether this seed is known to take much longer than most of its scenario.
+pub fn is_slow(name: &str, seed: u64) -> bool {
+    name == "rush" && grammar::runbook::rush::is_slow(seed)
+}
+
 /// The scenario of a plan.
 pub fn named(name: &str) -> Option<Scenario> {
     ALL.iter().find(|(known, _)| *known == name).map(|(_, f)| *f)

@@ -78,7 +78,7 @@ fn novel_first(mut seeds: Vec<(u64, Vec<String>)>) -> impl Iterator<Item = u64> 
 }
 
 /// The runs of a campaign: scenario, nodes, seed. Scenarios take turns. Each begins with a few seeds that have all its features, and strides
-/// through the others, as neighbours are alike. So the beginning is a sample of all.
+/// through the others, as neighbours are alike. So the beginning is a sample of all; but slow seeds come last, as a campaign may have little time.
 fn schedule(only: &[&str], runs: u64, from: u64) -> Vec<(&'static str, u32, u64)> {
     let mut all = Vec::new();
     for (name, nodes, share) in SCENARIOS.into_iter().filter(|it| only.is_empty() || only.contains(&it.0)) {
@@ -93,8 +93,11 @@ fn schedule(only: &[&str], runs: u64, from: u64) -> Vec<(&'static str, u32, u64)
         let among = if name == "replicas" && runs >= ENOUGH { AMONG } else { count };
         let seeds = (0..count).map(|step| step * stride % count).chain(count..among).map(|step| from + step);
         let seeds = novel_first(seeds.map(|seed| (seed, scenario::features(name, nodes, seed))).collect());
-        let seeds = seeds.take(count as usize);
-        all.extend(seeds.enumerate().map(|(at, seed)| (at / runs_in_turn(name), (name, nodes, seed))));
+        let mut seeds = Vec::from_iter(seeds.take(count as usize));
+        seeds.sort_by_key(|seed| scenario::is_slow(name, *seed));
+        all.extend(
+            seeds.into_iter().enumerate().map(|(at, seed)| (at / runs_in_turn(name), (name, nodes, seed))),
+        );
     }
     all.sort_by_key(|(turn, _)| *turn);
     all.into_iter().map(|(_, run)| run).collect()

@@ -81,6 +81,11 @@ pub fn features(seed: u64) -> Vec<String> {
     vec![name, with_case]
 }
 
+/// Whether it has a drill that takes as long as a dozen others.
+pub fn is_slow(seed: u64) -> bool {
+    drill(seed).is_some_and(drills::is_slow)
+}
+
 /// The faults of the runbook, in a fifth of the time of other runs.
 pub fn swarm(name: &str, time: Duration) -> Swarm {
     Swarm { shape: Some(shape), ..super::swarm(name, time / 10) }
