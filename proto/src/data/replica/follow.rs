@@ -50,7 +50,7 @@ impl Replica {
                 }
             }
             Say::Lead { .. } => {
-                if !self.is_leader() && self.is_voter(self.kept.replica) {
+                if !self.is_leader() && self.is_voter(self.kept.replica) && !self.is_unfit {
                     // Its last ACK once more: the leader hears nothing else before the vote is written.
                     if self.acked > 0 {
                         self.say(from, Say::Ack { durable: self.acked }, out);

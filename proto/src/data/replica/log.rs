@@ -872,6 +872,7 @@ impl Replicated {
         }
         while let Some(run) = self.disk.apply(upto) {
             if run.is_hole() {
+                self.trace_hole();
                 self.has_missed();
                 continue;
             }

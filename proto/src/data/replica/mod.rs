@@ -499,10 +499,13 @@ impl Replica {
         }
     }
 
-    /// The place of a node in the order in which they stand, which is that of the members' aim.
+    /// The place of a node in the order in which they stand, which is that of the members' aim. Voters that it has left out come
+    /// behind, in the order of the list: nothing is drawn, so two with the same turn could split the votes again and again.
     fn turn_of(&self, node: EntityId) -> usize {
-        let aim = &self.members().aim;
-        aim.iter().position(|(other, _)| *other == node).unwrap_or(aim.len())
+        let members = self.members();
+        let aimed = || members.aim.iter().map(|(node, _)| *node);
+        let left_out = members.voters().map(|it| it.node).filter(|it| aimed().all(|other| other != *it));
+        aimed().chain(left_out).take_while(|other| *other != node).count()
     }
 
     /// How long it waits before it stands. The leader that it misses has no turn.

@@ -476,6 +476,14 @@ fn who_is_handed_the_lead_has_a_round_to_win() {
 }
 
 #[test]
+fn who_has_become_unfit_does_not_take_the_lead_that_it_is_handed() {
+    let [mut follower, ..] = states();
+    run(&mut follower, |it, out| it.handle(NOW, In::Unfit(true), out));
+    hear(&mut follower, 1, 0, Say::Lead { is_asked: false });
+    assert_eq!(follower.role, Role::Follower);
+}
+
+#[test]
 fn who_asked_in_vain_while_it_was_cut_off_does_not_wait_when_the_others_are_back() {
     let [_, mut asking, ..] = states();
     for _ in 0..4 {
@@ -543,6 +551,13 @@ fn misses_leader(follower: &mut Replica) -> (String, u128) {
 fn nobody_waits_for_the_turn_of_a_silent_leader() {
     let waits = [[0, 1, 2], [1, 0, 2], [2, 0, 1], [1, 2, 0]].map(|it| misses_leader(&mut following(it)).1);
     assert_eq!(waits, [0, 0, 50, 50]);
+}
+
+#[test]
+fn voters_that_the_aim_has_left_out_have_turns_of_their_own() {
+    let mut follower = following([1, 0, 2]);
+    follower.kept.settled.1.aim.truncate(1);
+    assert_eq!(NODES.map(|node| follower.turn_of(node)), [1, 0, 2]);
 }
 
 #[test]
