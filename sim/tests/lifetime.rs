@@ -374,3 +374,16 @@ fn both_others_warn_of_a_voter_that_stays_away() {
     assert_eq!((early.len(), late.len()), (0, 2));
     assert!(late[0].contains(&format!("voter={}", id(2))), "{late:?}");
 }
+
+#[test]
+fn all_warn_of_a_node_that_was_named_for_a_vote_and_never_comes() {
+    let (mut all, _folds) = three();
+    let log = all.log(0);
+    let outcome =
+        all.on(0, async move { net_sdk::rt::timeout(secs(5), log.members([0, 1, 9].map(id))).await });
+    assert!(outcome.is_err(), "it is given up");
+    let [early, late] =
+        [45, 20].map(|time| warnings::with("is to vote stays away", || all.run_for(secs(time))));
+    assert_eq!((early.len(), late.len()), (0, 3));
+    assert!(late[0].contains(&format!("node={}", id(9))), "{late:?}");
+}

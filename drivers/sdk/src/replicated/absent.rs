@@ -1,4 +1,4 @@
-//! Voters that stay away. Nothing replaces them without a call, and the log looks well until one more fails.
+//! Voters that stay away, and nodes that were named for a vote and never came. Nothing replaces them without a call, and the log looks well until one more fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,15 +12,22 @@ const FIRST: Duration = Duration::from_secs(60);
 /// Between two warnings.
 const AGAIN: Duration = Duration::from_secs(3_600);
 
-/// When to warn of each voter that is not heard.
+/// When to warn of each such node that is not heard.
 #[derive(Default)]
 pub(super) struct Absent(BTreeMap<EntityId, Instant>);
 
 impl Absent {
     /// Warns of those whose time has come. When to look again, if the status stays as it is.
     pub fn look(&mut self, now: Instant, log: &str, status: &Status) -> Option<Instant> {
-        let absent = status.members.iter().filter(|it| it.votes && !it.is_heard);
+        let absent = status.members.iter().filter(|it| (it.votes || it.is_to_vote) && !it.is_heard);
         for voter in self.due(now, absent.map(|it| it.node)) {
+            if status.voters().all(|it| it != voter) {
+                tracing::warn!(
+                    %log, node = %voter,
+                    "a node that is to vote stays away. Voters that were left out keep their votes for so long, also with a full disk: open the log there, or name the voters with `members`"
+                );
+                continue;
+            }
             let learners = status.members.iter().filter(|it| !it.votes && it.is_heard);
             let learners = Vec::from_iter(learners.map(|it| it.node.to_string()));
             tracing::warn!(
