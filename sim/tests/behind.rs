@@ -229,7 +229,7 @@ fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
         let log = mesh.connect(id(1)).await.expect("it is there").log("orders");
         log.recover().await.expect("it has no leader");
         rt::sleep(secs(3)).await;
-        log.snapshot::<Count>().await.expect("an answer").expect("it was fetched").1
+        log.snapshot::<Count>().await.expect("an answer").expect("it was fetched").through
     });
     assert!(all.append(1) > through, "a position that is in the snapshot has got another record");
 }

@@ -836,7 +836,7 @@ fn a_snapshot_that_a_caller_finds_damaged_is_replaced() {
         net_sdk::rt::sleep(secs(2)).await;
         log.snapshot::<Tally<false>>().await.expect("it answers")
     });
-    assert_eq!(found.map(|(count, _)| count.0), Some(20));
+    assert_eq!(found.map(|it| it.state.0), Some(20));
 }
 
 #[test]

@@ -380,7 +380,7 @@ fn a_short_state_of_a_member_that_trims_does_not_answer_the_wish() {
         let node = all.node(2);
         let held = all.on(2, async move {
             let log = node.connect(id(0)).await.unwrap().log("orders");
-            log.snapshot::<Tally<true>>().await.unwrap().map(|it| it.0.0)
+            log.snapshot::<Tally<true>>().await.unwrap().map(|it| it.state.0)
         });
         found.push((latest(&mut all, 2, &new).unwrap().0, held));
     }

@@ -72,7 +72,7 @@ fn a_snapshot_is_read_without_a_copy() {
     let remote = all.on(1, async move { reader.connect(id(0)).await.unwrap().log("orders") });
     let tasks = move || {
         let remote = remote.clone();
-        async move { remote.snapshot::<Models>().await.unwrap().expect("it trims").0.tasks.len() }
+        async move { remote.snapshot::<Models>().await.unwrap().expect("it trims").state.tasks.len() }
     };
     let over_a_fast_link = all.on(1, tasks());
     assert!(over_a_fast_link > 16, "more than one answer has");

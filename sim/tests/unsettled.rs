@@ -216,7 +216,7 @@ fn no_snapshot_has_only_some_of_the_records_that_were_appended_together() {
         all.on(0, async move { log.append_all(&[[7; 150]; 300]).expect("room").await.expect("it votes") });
         all.run_for(secs(1));
         let held = all.on(1, async move { remote.snapshot::<Tally<false>>().await.expect("it answers") });
-        counts.extend(held.map(|(Tally(count), _)| count));
+        counts.extend(held.map(|it| it.state.0));
     }
     assert!(counts.len() > 2 && counts.iter().all(|count| count % 300 == 0), "{counts:?}");
 }

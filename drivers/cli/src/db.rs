@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use net_sdk::db::{Change, Memory, Models, NetDb, Status};
+use net_sdk::fold::Skipped;
 use net_sdk::log::Gone;
 use net_sdk::{FoldError, Mesh};
 use serde_json::json;
@@ -42,11 +43,8 @@ async fn in_folder(args: &Db, output: Output) -> Result<()> {
     // Its program may want more of the history than the default.
     let db = NetDb::open_keeping(folder, u64::MAX).await?;
     let work = async {
-        let (why, remedy) =
-            (Gone::Damaged.to_string(), format!("`net log verify {}` says what to do", folder.display()));
-        for skipped in db.read().await?.skipped().filter(|skipped| skipped.why == why) {
-            lost(&skipped.positions, &remedy, output);
-        }
+        let remedy = format!("`net log verify {}` says what to do", folder.display());
+        all_lost(db.read().await?.skipped(), &remedy, output);
         if let Some(edit) = Edit::of(args) {
             // Opening may have written something, and found the disk full.
             let position = with_room(|| write(&db, &edit.change)).await?;
@@ -65,6 +63,12 @@ async fn in_folder(args: &Db, output: Output) -> Result<()> {
 async fn write(db: &NetDb, change: &Change) -> std::result::Result<u64, FoldError> {
     let position = db.fold().append(change)?.await?;
     db.fold().after(position).await.map(|_| position)
+}
+
+/// Tells of the changes that a state has skipped as disks have lost them.
+fn all_lost<'a>(skipped: impl IntoIterator<Item = &'a Skipped>, remedy: &str, output: Output) {
+    let why = Gone::Damaged.to_string();
+    skipped.into_iter().filter(|it| it.why == why).for_each(|it| lost(&it.positions, remedy, output));
 }
 
 /// Tells of changes that disks have lost.

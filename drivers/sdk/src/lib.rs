@@ -149,7 +149,7 @@ pub use net_tokio::Tokio;
 pub use nodes::{Link, NodeWatch};
 pub use peer::{Peer, StreamOptions};
 pub use places::{IntoPlace, Place};
-pub use replicated::{RemoteLog, ReplicatedLog, ReplicatedLogBuilder};
+pub use replicated::{RemoteLog, RemoteState, ReplicatedLog, ReplicatedLogBuilder};
 pub use resident::Resident;
 pub use revoked::Revoked;
 pub use stream::Stream;

@@ -38,7 +38,7 @@ use crate::mesh::News;
 use crate::{Mesh, offers, rt};
 
 pub(crate) use events::{InLog, Outlet};
-pub use operator::RemoteLog;
+pub use operator::{RemoteLog, RemoteState};
 
 /// Longest name, in bytes.
 const MAX_NAME: usize = 64;
@@ -831,7 +831,9 @@ impl ReplicatedLog {
                 Some(_) => return self.latest().await.map(drop),
                 None => {
                     if let Some(node) = unable(&self.agreed(|_| true).await?) {
-                        return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
+                        return Err(LogError::Members(format!(
+                            "{node} does not vote, or is to lose its vote, so it cannot be preferred"
+                        )));
                     }
                 }
             }

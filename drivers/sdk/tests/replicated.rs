@@ -77,7 +77,7 @@ async fn a_new_member_gets_a_database_whose_first_records_are_gone(on: &str) -> 
     // Who is no member gets the snapshot: each record behind it is one more task.
     let remote = soon("connect", second.connect(first.ticket())).await?.log("tasks");
     let snapshot = soon("a snapshot", remote.snapshot::<net_sdk::db::Models>()).await?;
-    let (models, through) = snapshot.expect("records are gone");
+    let net_sdk::RemoteState { state: models, through, .. } = snapshot.expect("records are gone");
     assert_eq!(models.tasks.len() as u64 + log.last() - through, 40);
 
     let new = soon("open", open(&second)).await?;

@@ -3,12 +3,15 @@
 use net_sdk::db::{Change, Models};
 use net_sdk::fold::{Fold, RECORD};
 use net_sdk::log::{Entry, Gone};
-use net_sdk::{Mesh, RemoteLog};
+use net_sdk::{Mesh, RemoteLog, RemoteState};
 use net_shell::log::value_record;
 
 use crate::failure::{Code, Failure, Result};
 use crate::log::{member, refused};
 use crate::output::{Output, printable};
+
+/// Why nothing can be done about changes that are lost.
+const NOWHERE: &str = "no voter has them any more";
 
 /// The state as of a position.
 pub struct Remote {
@@ -26,7 +29,9 @@ impl Remote {
         let log = member(mesh, name, output).await?;
         let last = log.last().await.map_err(refused)?;
         let is_known = log.status().await.map_err(refused)?.folds.iter().any(|fold| fold == Models::NAME);
-        let (models, through) = log.snapshot::<Models>().await.map_err(refused)?.unwrap_or_default();
+        let RemoteState { state: models, through, skipped, .. } =
+            log.snapshot::<Models>().await.map_err(refused)?.unwrap_or_default();
+        super::all_lost(&skipped, NOWHERE, output);
         let mut db = Self { log, output, models, through, has_others: false };
         db.read(last).await?;
         if db.has_others && !is_known {
@@ -64,7 +69,7 @@ impl Remote {
                         (skipped, self.through) = (change.and_then(apply).err(), record.position);
                     }
                     Entry::Lost { positions, why: Gone::Damaged } => {
-                        super::lost(&positions, "no voter has them any more", self.output);
+                        super::lost(&positions, NOWHERE, self.output);
                         (skipped, self.through) = (None, positions.end - 1);
                     }
                     Entry::Lost { .. } => {

@@ -17,7 +17,7 @@ use super::store::{CHUNK, list_of};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, open_copy, pause, states};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
-use crate::fold::{Fold, Verdict};
+use crate::fold::{Fold, Skipped, Verdict};
 use crate::log::programs::Question;
 use crate::log::shelf::{Ask, Made, Part, Wish};
 use crate::log::{AppendName, Entry};
@@ -197,11 +197,11 @@ impl RemoteLog {
         Ok(told.into_iter().map(records::Told::entry).collect())
     }
 
-    /// The newest snapshot of a state that this node holds, and the position of the last record in it: [read](Self::read) on behind that.
+    /// The newest snapshot of a state that this node holds: [read](Self::read) on behind that. It may [lack records](RemoteState::skipped).
     /// `None`: it has none that can be read as this [version](Fold::VERSION); members make them if they [trim](crate::ReplicatedLogBuilder::keep) and compute
     /// the state. It takes the right to [`Read`](Right::Read) the name, too, and begins again if another snapshot comes meanwhile;
     /// after eight attempts it fails. Dropping the future has no effect.
-    pub async fn snapshot<F: Fold>(&self) -> Result<Option<(F, u64)>, CallError> {
+    pub async fn snapshot<F: Fold>(&self) -> Result<Option<RemoteState<F>>, CallError> {
         let (mut begun, mut all, mut attempts) = (None, Vec::<u8>::new(), 0);
         loop {
             let (fold, from) = (F::NAME, all.len() as u64);
@@ -228,8 +228,23 @@ impl RemoteLog {
         }
         let Ok(Snapshot { progress, state, .. }) = Snapshot::decode_exact(&all) else { return Ok(None) };
         let through = progress.through();
-        Ok(record_value::<F>(F::VERSION, through, &state).ok().map(|state| (state, through)))
+        let skipped = progress.skipped().filter(|_| !net_proto::planted!(SkippedUntold)).cloned().collect();
+        let state = record_value::<F>(F::VERSION, through, &state).ok();
+        Ok(state.map(|state| RemoteState { state, through, skipped }))
     }
+}
+
+/// A state as a member has it in a [snapshot](RemoteLog::snapshot). The default is that before the first record.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RemoteState<F> {
+    /// What the records have made.
+    pub state: F,
+    /// The position of the last one.
+    pub through: u64,
+    /// Those up to there that it has gone on without, as a [state of its own](crate::fold::State::skipped) names them. If one
+    /// [is lost](Skipped::is_lost), the program of that member has said that it [can miss](Fold::can_miss) it; this one is not asked.
+    pub skipped: Vec<Skipped>,
 }
 
 /// Has this node answer operators.

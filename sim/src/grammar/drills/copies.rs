@@ -445,7 +445,7 @@ pub(super) fn emptied(crew: &mut Crew) -> Outcome {
     let remote = crew.remote(3)?;
     let given =
         crew.does(DESK, "state: a caller asks", async move { remote.snapshot::<Tally<OLD>>().await })?;
-    crew.equal("state: nobody has made a snapshot of the new log", given.map(|it| it.0.applied), None)?;
+    crew.equal("state: nobody has made a snapshot of the new log", given.map(|it| it.state.applied), None)?;
     crew.compute(&[1, 3], OLD)?;
     crew.agree(&[1, 3], &[Kind::Bold])
 }

@@ -474,6 +474,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a disk fills while a short state holds its snapshots back", healing::pressed, SLOW),
     ("the only copy is closed, and has no tag", founding::untold_copy, SLOW),
     ("a founder takes no part in finding others", founding::loner),
+    ("a caller gets a snapshot that lacks records", states::fetched_short),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

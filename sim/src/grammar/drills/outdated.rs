@@ -5,7 +5,7 @@ use net_proto::time::Duration;
 use net_sdk::call::Cause;
 use net_sdk::fold::Fold;
 use net_sdk::net::{EventHost, Item, SdkError};
-use net_sdk::{Guard, Net, Right, rt};
+use net_sdk::{Guard, Net, RemoteState, Right, rt};
 
 use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::{Kind, OLD, Tally};
@@ -203,7 +203,7 @@ pub(super) fn snapshot(crew: &mut Crew) -> Outcome {
     crew.cuts(DESK, false);
     let found = crew.succeeds("state: a caller gets a snapshot", &call)?;
     crew.holds("state: a member that replaces its snapshot has one", found.is_some())?;
-    let (state, through) = found.unwrap_or_default();
+    let RemoteState { state, through, .. } = found.unwrap_or_default();
     let due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
     crew.equal("state: a snapshot has the records up to its position", state.applied, due)
 }

@@ -1,5 +1,7 @@
 //! A snapshot turns out to be damaged or unreadable, at each of the moments at which somebody reads it.
 
+use net_sdk::RemoteState;
+
 use super::crew::{Crew, DESK, KEEP, LARGE, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
 use super::tally::{Kind, LENIENT, OLD, Tally};
@@ -59,7 +61,7 @@ pub(super) fn when_asked(crew: &mut Crew) -> Outcome {
     let remote = crew.remote(2)?;
     let found =
         crew.does(DESK, "state: a caller asks", async move { remote.snapshot::<Tally<OLD>>().await })?;
-    let (state, through) = found.unwrap_or_default();
+    let RemoteState { state, through, .. } = found.unwrap_or_default();
     let due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
     crew.equal("state: a caller gets a whole snapshot, or none", state.applied, due)?;
     alone(crew)

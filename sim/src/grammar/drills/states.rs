@@ -1,11 +1,11 @@
 //! Which records the members keep for a state, and what it has when those are gone.
 
-use net_sdk::LogError;
 use net_sdk::fold::{self, FoldError};
+use net_sdk::{LogError, RemoteState};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, VOTERS, WATCH};
 use super::gaps::megabytes;
-use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
+use super::tally::{self, APART, Kind, LENIENT, OLD, PATCHED, Tally};
 use crate::grammar::work::ms;
 use crate::journal;
 use crate::plan::DiskFault;
@@ -103,7 +103,7 @@ pub(super) fn fetched(crew: &mut Crew) -> Outcome {
             "state: a caller gets a snapshot",
             async move { remote.snapshot::<Tally<OLD>>().await },
         )?;
-    let (state, through) = found.unwrap_or_default();
+    let RemoteState { state, through, .. } = found.unwrap_or_default();
     let due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
     crew.holds("state: a member that has trimmed has a snapshot", through > 0)?;
     crew.equal("state: a snapshot has the records up to its position", state.applied, due)
@@ -283,4 +283,21 @@ pub(super) fn unread(crew: &mut Crew) -> Outcome {
         crew.agree(&[1], &[])?;
     }
     Ok(())
+}
+
+/// A state that can miss records has come after trimming. A caller is told which its snapshot lacks, also one whose own program could not.
+pub(super) fn fetched_short(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.trim(&VOTERS)?;
+    crew.install(&VOTERS, LENIENT)?;
+    crew.trim(&VOTERS)?;
+    let node = crew.case([1, 3]);
+    let remote = crew.remote(node)?;
+    let call = async move { remote.snapshot::<Tally<PATCHED>>().await };
+    let found = crew.does(DESK, "state: a caller gets a snapshot", call)?;
+    let RemoteState { state, through, skipped, .. } = found.unwrap_or_default();
+    let mut due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
+    crew.holds("error: the state lacks records", state.applied.len() < due.len())?;
+    due.retain(|position| !skipped.iter().any(|it| it.is_lost() && it.positions.contains(position)));
+    crew.equal("state: a snapshot has all records but those that it names", state.applied, due)
 }

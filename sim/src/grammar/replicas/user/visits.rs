@@ -4,7 +4,7 @@ use std::future::pending;
 
 use net_proto::rpc::Ran;
 use net_sdk::log::{Entry, Gone};
-use net_sdk::{EntityId, Mesh, RemoteLog, rt};
+use net_sdk::{EntityId, Mesh, RemoteLog, RemoteState, rt};
 
 use super::super::lists::Heavy;
 use super::super::marks::{HAS_RUN, ORDERED, PAGED, VISITED};
@@ -149,8 +149,14 @@ impl User {
             || self.truth.of(node, |it| (it.status.log.is_some() && sound(it)).then_some(it.openings));
         let (began, has_given) = (opening(), self.truth.of(node, |it| it.has_given));
         let found = match self.work.is_heavy {
-            true => log.snapshot().await.map(|it| it.map(|(Heavy(found), through)| (found, through))),
-            false => log.snapshot().await.map(|it| it.map(|(Sum(found, _), through)| (found, through))),
+            true => log
+                .snapshot()
+                .await
+                .map(|it| it.map(|RemoteState { state: Heavy(found), through, .. }| (found, through))),
+            false => log
+                .snapshot()
+                .await
+                .map(|it| it.map(|RemoteState { state: Sum(found, _), through, .. }| (found, through))),
         };
         let has_stayed = began.is_some() && began == opening();
         match found {
