@@ -94,6 +94,8 @@ struct Medium {
     injured: u64,
     /// The files that somebody has [put](Disk::put) there.
     altered: BTreeSet<String>,
+    /// Those whose changes were synced since somebody has [asked](Disk::fresh).
+    fresh: BTreeSet<String>,
     /// Most bytes in files.
     size: u64,
     /// Others whose files take the same room.
@@ -155,6 +157,11 @@ impl Medium {
     /// Syncs a file. One that failed writes any part, and forgets the rest: another sync does not write it either.
     fn sync(&mut self, file: &str, failed: bool) {
         let Some(mut inode) = self.files.remove(file) else { return };
+        if failed {
+            self.fresh.remove(file);
+        } else if !inode.changes.is_empty() && !self.fresh.contains(file) {
+            self.fresh.insert(file.into());
+        }
         for (number, change) in std::mem::take(&mut inode.changes) {
             if !failed || chance(self.draw(Chance::Kept, number), 500_000) {
                 change.apply(Arc::make_mut(&mut inode.medium));
@@ -211,6 +218,7 @@ impl Disk {
             is_spiteful: false,
             injured: 0,
             altered: BTreeSet::new(),
+            fresh: BTreeSet::new(),
             size: u64::MAX,
             beside: Vec::new(),
             images: None,
@@ -322,6 +330,7 @@ impl Disk {
             DiskFault::Torn(ppm) => Some(*ppm),
             _ => None,
         });
+        medium.fresh.clear();
         let mut files = std::mem::take(&mut medium.files);
         for inode in files.values_mut() {
             for (number, change) in std::mem::take(&mut inode.changes) {
@@ -458,6 +467,13 @@ impl Disk {
             .filter(|(_, it)| !it.changes.is_empty())
             .map(|(name, _)| name.clone())
             .collect()
+    }
+
+    /// The files whose changes were synced since the last call, and that have had no others since.
+    pub(crate) fn fresh(&self) -> Vec<String> {
+        let mut medium = self.medium();
+        let names = std::mem::take(&mut medium.fresh).into_iter();
+        names.filter(|name| medium.files.get(name).is_some_and(|it| it.changes.is_empty())).collect()
     }
 
     /// The images since the last call. Before the first one none are taken.

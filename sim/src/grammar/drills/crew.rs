@@ -125,9 +125,13 @@ impl Crew {
 
     /// The cases of a drill take turns.
     pub fn case<T: Copy + Debug, const N: usize>(&mut self, of: [T; N]) -> T {
-        let case = of[(self.round % N as u64) as usize];
-        self.notes(format!("the case is {case:?}").replace(&ALL.to_string(), "ALL"));
-        case
+        const { assert!(N <= 2, "a drill has two seeds, so a third case would never run") };
+        let at = (self.round % N as u64) as usize;
+        // Of a function that is its address, which differs from process to process.
+        let shown = Some(format!("{:?}", of[at])).filter(|it| !it.starts_with("0x"));
+        let shown = shown.unwrap_or_else(|| format!("number {at}"));
+        self.notes(format!("the case is {shown}").replace(&ALL.to_string(), "ALL"));
+        of[at]
     }
 
     /// For the report of a failure.

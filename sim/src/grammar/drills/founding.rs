@@ -364,3 +364,44 @@ pub(super) fn loner(crew: &mut Crew) -> Outcome {
     crew.open_as(&[1], &|log| log.replicas(1))?;
     crew.appends(1, Kind::Plain, 0).map(drop)
 }
+
+/// In turn each mix of nodes that want a vote, of learners, and of nodes that want one and talk to nobody. Those may do the same among
+/// themselves, so they are left out only by a majority, which no learner helps to make.
+pub(super) fn mixes(crew: &mut Crew) -> Outcome {
+    let mut nodes = [1, 2, 3, 4, 5];
+    nodes.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    let mute = crew.case([1, 2]);
+    for (willing, learners) in [(1, 0), (1, 1), (1, 2), (2, 0), (2, 1)] {
+        let (name, mut calls) = (format!("log-{willing}-{learners}"), Vec::new());
+        nodes.sort_by_cached_key(|_| crew.rng.u64());
+        crew.notes(format!("of {nodes:?}, {mute} are mute, {willing} want a vote, and {learners} none"));
+        for (at, node) in nodes.into_iter().enumerate().take(mute + willing + learners) {
+            let (mesh, name) = (crew.mesh(node)?, name.clone());
+            let call = crew.begins(node, async move {
+                let log = if at < mute {
+                    mesh.guard(&name, Guard::new([Right::Host]).by(mesh.id())).await.ok()?;
+                    mesh.log(&name).replicas(3)
+                } else {
+                    rt::sleep(WATCH).await;
+                    let log = mesh.log(&name).replicas(1);
+                    if at < mute + willing { log } else { log.learner() }
+                };
+                // A mute one that gave up earlier would be waited for no longer.
+                let patience = WATCH * if at < mute { 8 } else { 6 };
+                let log = rt::timeout(patience, log.open()).await.ok()?.ok()?;
+                rt::sleep(WATCH).await;
+                log.close().await;
+                Some(())
+            });
+            calls.push(call);
+        }
+        let mut opened = 0;
+        for call in calls {
+            opened += crew.ends("error: a machine runs", &call)?.iter().count();
+        }
+        let due = if willing > mute { willing + learners } else { 0 };
+        crew.equal("one: the number of nodes that have a log without the mute ones", opened, due)?;
+    }
+    Ok(())
+}

@@ -35,6 +35,7 @@ mod stale;
 mod stalls;
 mod standby;
 mod states;
+mod stock;
 mod stuck;
 mod sweeps;
 mod takeovers;
@@ -475,6 +476,10 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the only copy is closed, and has no tag", founding::untold_copy, SLOW),
     ("a founder takes no part in finding others", founding::loner),
     ("a caller gets a snapshot that lacks records", states::fetched_short),
+    ("a table of an application grows and shrinks", stock::drawn),
+    ("five voters lose one leader after the other", walks::failovers),
+    ("more goes through the lanes than may wait in them", walks::endurance),
+    ("founders and learners meet nodes that talk to nobody", founding::mixes),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -299,7 +299,7 @@ pub(super) fn overlaid(crew: &mut Crew) -> Outcome {
     crew.recovers(1)?;
     while crew.appends(1, Kind::Plain, 0)? + 1 < position {}
     let again = damaged(crew, Kind::Novel)?;
-    crew.equal("recovered: positions are given out again", again, position)?;
+    crew.equal("error: the drill has come to that position again", again, position)?;
     let is_there = crew.finds(1, position)?;
     crew.holds("same: no record of the old log takes the place of a damaged one", !is_there)
 }

@@ -4,11 +4,12 @@
 use std::mem::replace;
 
 use net_proto::time::Duration;
-use net_sdk::ReplicatedLog;
+use net_sdk::{LogError, ReplicatedLog};
 
 use super::crew::{ALL, Crew, DESK, HAND_OVER, KEEP, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::LinkConfig;
+use crate::grammar::replicas::patience;
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::DiskFault;
 
@@ -300,4 +301,56 @@ pub(super) fn stragglers(crew: &mut Crew) -> Outcome {
         crew.equal("once: nothing follows the last record that was appended", latest, position)?;
     }
     crew.has_all(1)
+}
+
+/// Five vote, on links and disks that are drawn anew for each step, and their leader loses its power. All of that fits into a round.
+pub(super) fn failovers(crew: &mut Crew) -> Outcome {
+    let nodes = [1, 2, 3, 4, 5];
+    crew.open_as(&nodes, &|log| log.replicas(5))?;
+    patience::watch(&mut crew.world);
+    for _ in 0..STEPS / 3 {
+        for from in nodes {
+            let slow = ms(magnitude(&mut crew.rng, 200));
+            crew.notes(format!("the disk of {from} takes {slow:?}"));
+            crew.folder(from, RECORDS).worsen(0, &DiskFault::Slow(slow));
+            for to in 1..from {
+                crew.world.set_links(from, to, &LinkConfig::delay(ms(magnitude(&mut crew.rng, 30))));
+            }
+        }
+        nodes.into_iter().try_for_each(|node| crew.appends(node, Kind::Plain, 0).map(drop))?;
+        let leader = crew.status(1)?.leader;
+        let Some(leader) = nodes.into_iter().find(|node| Some(crew.id(*node)) == leader) else { continue };
+        crew.kills(leader);
+        crew.appends(leader % 5 + 1, Kind::Plain, 0)?;
+        crew.open(&[leader])?;
+    }
+    Ok(())
+}
+
+/// More goes through each lane of the leader than may wait anywhere, and nothing breaks. So no member misses another one, even for a moment:
+/// what the log gets over by itself would else hide a count that only grows.
+pub(super) fn endurance(crew: &mut Crew) -> Outcome {
+    const BYTES: u64 = 20 << 20;
+    crew.found(16 * KEEP)?;
+    crew.elects(1)?;
+    crew.world.run_for(WATCH)?;
+    let watches = VOTERS.map(|node| {
+        let log = crew.log(node);
+        crew.begins(node, async move {
+            let mut status = log.status();
+            let term = status.term;
+            while status.term == term && status.members.iter().all(|it| it.is_heard) {
+                status = log.changed(&status).await?;
+            }
+            Ok::<_, LogError>(format!("a member is missed, or term {term} is over"))
+        })
+    });
+    let (writer, mut sent) = (crew.case([1, 2]), 0);
+    while sent < BYTES {
+        let size = crew.rng.range(1, 1 << 20);
+        crew.appends(writer, Kind::Plain, size as usize)?;
+        sent += size;
+        crew.wait(&format!("steady: nothing happens to a log that has taken {sent} bytes"), ms(1), &watches)?;
+    }
+    Ok(())
 }

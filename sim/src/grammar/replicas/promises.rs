@@ -12,6 +12,7 @@ use net_proto::time::Duration;
 use super::commits::end;
 use super::disks::{ballot, files, is_named, last_vote};
 use super::kept::remembers;
+use super::legible;
 use super::marks::{ACKNOWLEDGED, VOTED};
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
@@ -38,6 +39,7 @@ pub(in crate::grammar) fn watch(world: &mut World) {
         homes,
         looks,
     });
+    legible::guard(world);
 }
 
 /// How a run has ended, unless the marks of a copy break a rule: that comes first, as a wait that fails much later would not name the cause.

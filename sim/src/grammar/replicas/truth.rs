@@ -714,7 +714,9 @@ impl Truth {
         if (FOREIGN..u64::MAX).contains(&record) {
             return Ok(());
         }
-        let (writer, ..) = calls.get(record as usize).ok_or("same: read what nobody appended")?;
+        let (writer, ..) = calls.get(record as usize).ok_or_else(|| {
+            format!("same: nobody has appended record {record}, which is read at {position}")
+        })?;
         let previous = newest.insert(*writer, record);
         if let Some(later) = previous.filter(|later| *later >= record) {
             if let Some((first, _)) = records.range(..position).find(|(_, (it, _))| *it == record) {

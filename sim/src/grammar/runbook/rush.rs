@@ -102,6 +102,10 @@ fn shape(plan: &mut Plan) {
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
     super::has_all_machines(plan)?;
+    if drill(plan.seed).is_some() && !plan.faults.is_empty() {
+        let what = format!("seed {} of `rush` is a drill, which takes no faults from its plan", plan.seed);
+        return Err(Failure { at: Duration::ZERO, node: None, what });
+    }
     drill(plan.seed).map_or_else(|| super::live_with(plan, 5, run), |turn| drills::live(plan.seed, turn))
 }
 
