@@ -15,7 +15,7 @@ use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, Tally};
-use crate::common::{MS, secs};
+use crate::common::{MS, secs, warnings};
 use crate::holes::{damage, members, put, restart_damaged};
 use crate::mended::{LOG, SNAPSHOTS, write};
 
@@ -113,6 +113,26 @@ fn it_does_while_records_keep_coming() {
     assert!(writing.lock().unwrap().is_none());
     all.end(&writing);
     assert_eq!([count(&mut all, 0, &theirs), count(&mut all, 1, &state)], [3_007; 2]);
+}
+
+#[test]
+fn a_state_warns_if_it_has_missed_records_and_the_snapshot_with_those_lacks_one_that_it_has() {
+    let (mut all, whole) = only_voter::<Tally<true>>(2);
+    close(&mut all, 0, whole);
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    let short = fold::<Tally<true>>(&mut all, 1).expect("it opens");
+    members(&mut all, 1, &[1]);
+    all.crash(0);
+    write(&mut all, 1, 400);
+    all.run_for(secs(5));
+    assert_eq!(count(&mut all, 1, &short), 406);
+    all.start(0);
+    let warned = warnings::with("gives up records", || {
+        all.open([0], |log| log.learner());
+        let state = fold::<Tally<true>>(&mut all, 0).expect("it opens");
+        assert_eq!(count(&mut all, 0, &state), 406);
+    });
+    assert_eq!(warned.len(), 1);
 }
 
 #[test]

@@ -77,6 +77,13 @@ impl<F: Fold> Task<F> {
             return Ok(None);
         };
         let through = progress.through();
+        let given_up = progress.lack_beside(&self.now.read_arc().await.progress).applied;
+        if given_up == Answer::Yes {
+            tracing::warn!(
+                fold = F::NAME,
+                "the state gives up records that it has had: it has missed others, and the snapshot with those lacks these. `skipped()` names them"
+            );
+        }
         tracing::info!(fold = F::NAME, through, "the state goes on from the snapshot of another member");
         self.heal_anew(&progress);
         self.is_halfway = false;
