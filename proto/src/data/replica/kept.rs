@@ -143,6 +143,11 @@ impl Outline {
         }
     }
 
+    /// Whether it has as many terms as it keeps. Then each copy that comes as far forgets those before the base, whatever it has trimmed.
+    pub const fn is_full(&self) -> bool {
+        self.ends.len() >= MAX_TERMS
+    }
+
     /// The base and the newest ends, which say where another log leaves this one.
     pub fn ends(&self) -> Vec<Place> {
         let skip = self.ends.len().saturating_sub(TOLD - 1);

@@ -872,7 +872,6 @@ impl Replicated {
         }
         while let Some(run) = self.disk.apply(upto) {
             if run.is_hole() {
-                self.trace_hole();
                 self.has_missed();
                 continue;
             }

@@ -224,8 +224,10 @@ impl Replicated {
         };
         let through = through.min(base.at.position).min(from + u64::from(MAX_RUN) - 1);
         let end = term_ends.unwrap_or_else(|| {
-            // All have forgotten their term, as it is very old or they are about to remove it. The own records of this copy there may be
-            // of the term that it takes for theirs.
+            // Their term is so old that all have forgotten it, as this copy will. Until then it must not say who has written them,
+            // and its own records there may be of the term that it takes for theirs.
+            self.disk.lineage.reigns.clear();
+            self.disk.keep_lineage();
             replica.take_back(replica.committed);
             if through == base.at.position {
                 base.at

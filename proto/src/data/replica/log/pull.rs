@@ -305,7 +305,13 @@ impl Replicated {
         let Some(Pull { from, through }) = other.pulls.taken.take() else { return };
         other.pulls.pages[1] = Some(page.next);
         let before = |end: u64| self.disk.summary.applied.min(end.saturating_sub(1));
-        let lost = |end: u64| Answer::Lost(before(end), replica.kept.outline.end(from));
+        let outline = &replica.kept.outline;
+        let lost = |end: u64| match outline.end(from) {
+            // Its base is ahead of the files that it has yet to remove. The other one would guess a term that is still compared, and take
+            // records of that term which were never committed for these.
+            None if !outline.is_full() => Answer::Trimmed(before(end).min(outline.base.position)),
+            term_ends => Answer::Lost(before(end), term_ends),
+        };
         let answer = match page.parts.as_deref() {
             Ok(parts @ [Part::Records { .. }, ..]) => {
                 let whole = parts.iter().map_while(|part| match part {

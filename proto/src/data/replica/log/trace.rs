@@ -26,14 +26,6 @@ impl Replicated {
         }
     }
 
-    /// They have passed a hole. A reign may have begun in it, as its term may be a guess; so the copy goes by its leader, or knows nothing.
-    pub(super) fn trace_hole(&mut self) {
-        if !self.disk.lineage.reigns.is_empty() {
-            self.disk.lineage.reigns.clear();
-            self.has_new_lineage();
-        }
-    }
-
     fn has_new_lineage(&mut self) {
         self.disk.keep_lineage();
         self.others.values_mut().for_each(|other| other.knows_lineage = false);
