@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::mem::replace;
 use std::ops::Range;
+use std::path::Path;
 
 use net_proto::bus::mesh::Image;
 use net_proto::codec::Reader;
@@ -22,6 +23,10 @@ const NOTE: &str = "reached";
 /// Most bytes of records on a member that trims, while nothing is wrong: beside those that it keeps it has one more file, those since the
 /// last snapshots, and what a file has grown ahead.
 const ROOM: u64 = 6 * KEEP;
+
+pub(super) fn is_copy(folder: &Path) -> bool {
+    folder.parent().is_some_and(|it| it.ends_with("net-logs"))
+}
 
 fn path(disk: u32) -> String {
     format!("disk-{disk}/net-logs/orders")

@@ -6,7 +6,7 @@ use std::path::Path;
 use net_proto::codec::Wire;
 use net_proto::fold::Snapshot;
 
-use super::promises::is_copy;
+use super::disks::is_copy;
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
 use crate::world::World;

@@ -6,8 +6,8 @@ use net_proto::log::Sizes;
 use net_proto::replica::{Opening, Replicated, Voters};
 use net_proto::time::Instant;
 
+use super::disks::is_copy;
 use super::marks::IMAGINED;
-use super::promises::is_copy;
 use crate::disk::{Disk, Image, Shared};
 use crate::fleet::identity;
 use crate::grammar::work::{Verdict, ms};

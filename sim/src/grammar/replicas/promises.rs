@@ -10,7 +10,7 @@ use net_proto::replica::{REACHED, Say};
 use net_proto::time::Duration;
 
 use super::commits::end;
-use super::disks::{ballot, files, is_named, last_vote};
+use super::disks::{ballot, files, is_copy, is_named, last_vote};
 use super::kept::remembers;
 use super::legible;
 use super::marks::{ACKNOWLEDGED, VOTED};
@@ -76,10 +76,6 @@ struct Promises {
     homes: BTreeMap<(u64, u64), Disk>,
     /// By machine: when the next look at its snapshots is due.
     looks: BTreeMap<u32, Duration>,
-}
-
-pub(super) fn is_copy(folder: &Path) -> bool {
-    folder.parent().is_some_and(|it| it.ends_with("net-logs"))
 }
 
 fn has_snapshots(folder: &Path) -> bool {
