@@ -1,11 +1,12 @@
-//! A member forgets the terms of files before it removes them. Nobody may guess those: records of one term and position count as the same.
+//! A member forgets the terms of files before it removes them, and all but the newest 2,048. Damaged records there must not get an earlier
+//! term than their own: records of one term and position count as the same.
 
 use net_sdk::log::{Entry, LogError, Start};
 
 use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
-use crate::holes::put;
+use crate::holes::{elect, members, put};
 use crate::mended::{LOG, write};
 
 const TRIMMER: u32 = 0;
@@ -17,15 +18,28 @@ const OTHERS: [u32; 4] = [TRIMMER, THIRD, ARCHIVE, READER];
 const CONFIRMED: &str = "the first of term 2";
 const UNCONFIRMED: &str = "of the old leader";
 
-/// The old leader is cut off with three records, and the reader is away. Term 2 has others in their places, and the position of its first
-/// one is the answer. The archive lacks all of those.
-fn term_2_begins(all: &mut Machines) -> (Later<Result<u64, LogError>>, u64) {
+type Receipt = Later<Result<u64, LogError>>;
+
+/// The file that has this record, its bytes, and where the log's own record is with which that term begins.
+fn term_of(all: &Machines, host: u32, record: &str) -> (String, Vec<u8>, usize) {
+    let (disk, own) = (all.world.disk(host, LOG), b"\x08\0replica");
+    let found = disk.names().into_iter().filter(|it| it.starts_with('0')).find_map(|file| {
+        let bytes = disk.content(&file)?;
+        let at = bytes.windows(record.len()).position(|it| it == record.as_bytes())?;
+        let at = bytes[..at].windows(own.len()).rposition(|it| it == own)?;
+        Some((file, bytes, at))
+    });
+    found.expect("it has that record")
+}
+
+/// The old leader is cut off with three records, and the reader is away. Term 2 has others in their places. The archive lacks all of those.
+/// The answer is the old leader's receipt, and the position of the first record of term 2.
+fn term_2_begins(all: &mut Machines) -> (Receipt, u64) {
     let voters = [OLD_LEADER, TRIMMER, THIRD].map(id);
     all.open([TRIMMER], |log| log.voters(voters).keep(4 * KEEP));
     all.open([OLD_LEADER, THIRD], |log| log.voters(voters));
     all.open([ARCHIVE, READER], |log| log.existing());
-    let log = all.log(OLD_LEADER);
-    all.on(OLD_LEADER, async move { log.elect(id(OLD_LEADER)).await.unwrap() });
+    elect(all, OLD_LEADER);
     write(all, OLD_LEADER, 100);
     all.run_for(secs(3));
     all.crash(ARCHIVE);
@@ -39,16 +53,15 @@ fn term_2_begins(all: &mut Machines) -> (Later<Result<u64, LogError>>, u64) {
     all.run_for(secs(3));
     all.crash(READER);
     put(all, TRIMMER, "the third");
-    let log = all.log(TRIMMER);
-    all.on(TRIMMER, async move { log.members([id(TRIMMER)]).await.unwrap() });
-    all.crash(THIRD);
-    write(all, TRIMMER, 45);
-    all.run_for(secs(3));
     (receipt, first)
 }
 
-/// The only voter is to keep less, and loses its power when it has removed one file. Then a bit is wrong where term 2 begins.
+/// The trimmer becomes the only voter. It is to keep less, and loses its power when it has removed one file. Then a bit is wrong where term 2 begins.
 fn trimming_is_cut_short(all: &mut Machines) {
+    members(all, TRIMMER, &[TRIMMER]);
+    all.crash(THIRD);
+    write(all, TRIMMER, 45);
+    all.run_for(secs(3));
     let disk = all.world.disk(TRIMMER, LOG);
     let files = || Vec::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')));
     let oldest = files().remove(0);
@@ -60,15 +73,7 @@ fn trimming_is_cut_short(all: &mut Machines) {
         all.run_for(MS / 20);
     }
     all.crash(TRIMMER);
-    let has_record = |file: String| {
-        let bytes = disk.content(&file)?;
-        let at = bytes.windows(CONFIRMED.len()).position(|it| it == CONFIRMED.as_bytes())?;
-        Some((file, bytes, at))
-    };
-    let (file, mut bytes, at) = files().into_iter().find_map(has_record).expect("that file is left");
-    let own = b"\x08\0replica";
-    let at =
-        bytes[..at].windows(own.len()).rposition(|it| it == own).expect("a term begins with such a record");
+    let (file, mut bytes, at) = term_of(all, TRIMMER, CONFIRMED);
     bytes[at + 3] ^= 1;
     disk.put(&file, &bytes);
     all.start(TRIMMER);
@@ -76,38 +81,65 @@ fn trimming_is_cut_short(all: &mut Machines) {
     all.log(TRIMMER);
 }
 
-/// The archive catches up past that damage, and these vote.
-fn archive_has_caught_up(voters: &[u32]) -> (Machines, Later<Result<u64, LogError>>, u64) {
-    let mut all = Machines::new(&[""; 5]);
-    let (receipt, first) = term_2_begins(&mut all);
-    trimming_is_cut_short(&mut all);
-    all.start(ARCHIVE);
-    all.open([ARCHIVE], |log| log.existing());
-    let (log, voters) = (all.log(ARCHIVE), Vec::from_iter(voters.iter().map(|it| id(*it))));
-    // It fails, though they vote, if the former voter has records that the archive lacks.
-    all.on(ARCHIVE, async move { _ = log.members(voters).await });
-    (all, receipt, first)
-}
-
-#[test]
-fn an_old_leader_does_not_take_its_own_records_for_those_of_the_next_term() {
-    for voters in [&[ARCHIVE][..], &[TRIMMER, ARCHIVE]] {
-        let (mut all, receipt, first) = archive_has_caught_up(voters);
-        all.world.partition(&[OLD_LEADER], &OTHERS, false);
-        all.run_for(secs(60));
-        let receipt = all.end(&receipt);
-        assert!(receipt.as_ref().is_err() || receipt.as_ref().is_ok_and(|at| *at > first + 2), "{receipt:?}");
-        let log = all.log(OLD_LEADER);
-        let entry = all.on(OLD_LEADER, async move { log.tail(Start::At(first)).next().await.unwrap() });
-        assert!(!matches!(&entry, Entry::Record(it) if it.value != CONFIRMED.as_bytes()), "{entry:?}");
-        assert_eq!(all.status(OLD_LEADER).strangers, []);
+/// The two that are left hand the lead to and fro until the log is in this term.
+fn until_term(all: &mut Machines, term: u64) {
+    while let Some(status) = Some(all.status(THIRD)).filter(|it| it.term < term) {
+        elect(all, if status.leader == Some(id(THIRD)) { TRIMMER } else { THIRD });
     }
 }
 
-#[test]
-fn a_reader_with_records_of_that_term_is_no_stranger() {
-    let (mut all, ..) = archive_has_caught_up(&[ARCHIVE]);
+/// The voter that keeps everything loses all from term 2, which it has forgotten, to a term that it still knows.
+fn many_terms_pass(all: &mut Machines) {
+    const LATER: &str = "some terms later";
+    members(all, TRIMMER, &[TRIMMER, THIRD]);
+    until_term(all, 100);
+    put(all, TRIMMER, LATER);
+    until_term(all, 2_070);
+    write(all, TRIMMER, 200);
+    all.crash(THIRD);
+    let ((file, mut bytes, start), (same, _, end)) =
+        (term_of(all, THIRD, CONFIRMED), term_of(all, THIRD, LATER));
+    assert_eq!(file, same);
+    bytes[start..end].fill(0);
+    all.world.disk(THIRD, LOG).put(&file, &bytes);
+    all.start(THIRD);
+    all.open([THIRD], |log| log.existing());
+    elect(all, TRIMMER);
+}
+
+/// The archive catches up past the damage. Then these vote, and the first one leads when the old leader and the reader are back.
+fn both_return(harm: fn(&mut Machines), voters: &[u32]) {
+    let mut all = Machines::new(&[""; 5]);
+    let (receipt, first) = term_2_begins(&mut all);
+    harm(&mut all);
+    all.start(ARCHIVE);
+    all.open([ARCHIVE], |log| log.existing());
+    let (log, ids) = (all.log(ARCHIVE), Vec::from_iter(voters.iter().map(|it| id(*it))));
+    // It fails, though they vote, if a former voter has records that the archive lacks.
+    all.on(ARCHIVE, async move { _ = log.members(ids).await });
+    elect(&mut all, voters[0]);
+
+    all.world.partition(&[OLD_LEADER], &OTHERS, false);
+    all.run_for(secs(60));
+    let receipt = all.end(&receipt);
+    assert!(!receipt.as_ref().is_ok_and(|at| *at <= first + 2), "{receipt:?} is of another record");
+    let log = all.log(OLD_LEADER);
+    let entry = all.on(OLD_LEADER, async move { log.tail(Start::At(first)).next().await.unwrap() });
+    assert!(!matches!(&entry, Entry::Record(it) if it.value != CONFIRMED.as_bytes()), "{entry:?}");
+
     all.start(READER);
     let builder = all.node(READER).log("orders").existing();
     assert_eq!(all.on(READER, async { builder.open().await.map(drop) }), Ok(()));
+    assert_eq!(all.status(ARCHIVE).strangers, []);
+}
+
+#[test]
+fn damage_in_a_file_that_is_to_be_removed_confirms_no_record_of_an_old_leader() {
+    both_return(trimming_is_cut_short, &[ARCHIVE]);
+    both_return(trimming_is_cut_short, &[TRIMMER, ARCHIVE]);
+}
+
+#[test]
+fn nor_does_damage_that_begins_thousands_of_terms_ago_and_ends_in_a_term_that_is_known() {
+    both_return(many_terms_pass, &[ARCHIVE, TRIMMER, THIRD]);
 }

@@ -54,7 +54,7 @@ struct Missing {
     through: u64,
     /// A disk has lost them, so later ones may still be there.
     is_damage: bool,
-    /// Where the term of the first one ends, if anybody knows.
+    /// Where the term of the first one ends, or a later one that stands in for it.
     term_ends: Option<Place>,
 }
 
@@ -219,22 +219,9 @@ impl Replicated {
         let is_asked = |node: &EntityId| *node == self.me || base.sources.contains(node);
         let is_lost = is_damage && members.voters().all(|voter| is_asked(&voter.node));
         let is_next = is_lost && from == replica.committed + 1 && !planted!(DamageEndsSearch);
-        let Some(before) = replica.kept.outline.at(replica.committed).filter(|_| is_next) else {
-            return false;
-        };
+        // With the term of the record before, a former leader would take its own records there for these.
+        let Some(end) = term_ends.filter(|_| is_next) else { return false };
         let through = through.min(base.at.position).min(from + u64::from(MAX_RUN) - 1);
-        let end = term_ends.unwrap_or_else(|| {
-            // Their term is so old that all have forgotten it, as this copy will. Until then it must not say who has written them,
-            // and its own records there may be of the term that it takes for theirs.
-            self.disk.lineage.reigns.clear();
-            self.disk.keep_lineage();
-            replica.take_back(replica.committed);
-            if through == base.at.position {
-                base.at
-            } else {
-                Place { term: before.term.max(1), position: through }
-            }
-        });
         let last = through.min(end.position);
         let hole = Hole { visible: last.min(*visible), settled: (*listed, members.clone()) };
         let run = hole.run(replica.log, Place { position: from, ..end }, last);

@@ -306,11 +306,15 @@ impl Replicated {
         other.pulls.pages[1] = Some(page.next);
         let before = |end: u64| self.disk.summary.applied.min(end.saturating_sub(1));
         let outline = &replica.kept.outline;
-        let lost = |end: u64| match outline.end(from) {
-            // Its base is ahead of the files that it has yet to remove. The other one would guess a term that is still compared, and take
-            // records of that term which were never committed for these.
-            None if !outline.is_full() => Answer::Trimmed(before(end).min(outline.base.position)),
-            term_ends => Answer::Lost(before(end), term_ends),
+        let lost = |end: u64| {
+            let forgotten = before(end).min(outline.base.position);
+            match outline.end(from) {
+                Some(term_ends) => Answer::Lost(before(end), Some(term_ends)),
+                // The term of its base stands in. No log has that where it had not begun, so no other record can be taken for one of these.
+                None if outline.is_full() => Answer::Lost(forgotten, Some(outline.base)),
+                // Its base is ahead of the files that it has yet to remove. Others still know those terms, and would contradict.
+                None => Answer::Trimmed(forgotten),
+            }
         };
         let answer = match page.parts.as_deref() {
             Ok(parts @ [Part::Records { .. }, ..]) => {
