@@ -251,7 +251,7 @@ impl Replica {
             let named = runs.first().filter(|run| wire::is_own(run)).map(|run| run.incarnation);
             let end = before.position + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
             let named = base.filter(|base| base.position == end).map(|base| base.term).or(named);
-            let term = if said > 0 { said } else { named.unwrap_or(0).max(before.term) };
+            let term = if said > 0 { said } else { named.unwrap_or(0) }.max(before.term);
             let term = base.map_or(term, |base| term.min(base.term.max(before.term)));
             if (before.term.max(1)..=self.kept.term).contains(&term) {
                 self.batch(now, before, end, term, runs.to_vec(), out);

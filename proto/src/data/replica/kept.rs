@@ -13,6 +13,8 @@ pub const MAX_VOTERS: usize = 7;
 pub(super) const MAX_LISTED: usize = 2 * MAX_MEMBERS;
 /// Terms of which a replica knows where they end. Those of more are forgotten, the oldest first.
 const MAX_TERMS: usize = 2_048;
+/// So many of them may be replaced, and the outline still counts as [full](Outline::is_full).
+const TAKEN_BACK: usize = 16;
 /// Ends of terms that a leader is told to find out where a log leaves its own.
 const TOLD: usize = 64;
 const VERSION: u8 = 1;
@@ -143,9 +145,10 @@ impl Outline {
         }
     }
 
-    /// Whether it has as many terms as it keeps. Then each copy that comes as far forgets those before the base, whatever it has trimmed.
+    /// Whether it has about as many terms as it keeps, so that all copies forget those before the base, whatever they have trimmed. Some
+    /// that were not committed may have been taken back since.
     pub const fn is_full(&self) -> bool {
-        self.ends.len() >= MAX_TERMS
+        self.ends.len() + TAKEN_BACK >= MAX_TERMS
     }
 
     /// The base and the newest ends, which say where another log leaves this one.

@@ -476,6 +476,17 @@ fn who_is_handed_the_lead_has_a_round_to_win() {
 }
 
 #[test]
+fn an_outline_that_has_forgotten_terms_stays_full_when_its_last_ones_are_replaced() {
+    let mut outline = super::kept::Outline::default();
+    (1..=2_000).for_each(|term| _ = outline.push(term, 1));
+    assert!(!outline.is_full());
+    (2_001..=2_100).for_each(|term| _ = outline.push(term, 1));
+    outline.forget(2_098);
+    outline.take_back(2_098);
+    assert!(outline.base.position > 0 && outline.is_full());
+}
+
+#[test]
 fn who_has_become_unfit_does_not_take_the_lead_that_it_is_handed() {
     let [mut follower, ..] = states();
     run(&mut follower, |it, out| it.handle(NOW, In::Unfit(true), out));
