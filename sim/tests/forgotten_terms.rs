@@ -1,13 +1,14 @@
-//! A member forgets the terms of files before it removes them, and all but the newest 2,048. Damaged records there must not get an earlier
-//! term than their own: records of one term and position count as the same.
+//! A member forgets the terms of files as it removes them, and all but the newest 2,048. That costs nobody a record that is still there. And
+//! damaged ones must not get an earlier term than their own: records of one term and position count as the same.
 
+use net_proto::storage::StoreOp;
 use net_sdk::log::{Entry, LogError, Start};
 
 use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
-use crate::holes::{elect, members, put};
-use crate::mended::{LOG, write};
+use crate::holes::{damage, elect, members, put};
+use crate::mended::{LOG, read, write};
 
 const TRIMMER: u32 = 0;
 const OLD_LEADER: u32 = 1;
@@ -56,35 +57,42 @@ fn term_2_begins(all: &mut Machines) -> (Receipt, u64) {
     (receipt, first)
 }
 
-/// The trimmer becomes the only voter. It is to keep less, and loses its power when it has removed one file. Then a bit is wrong where term 2 begins.
+fn files(all: &Machines, host: u32) -> Vec<String> {
+    all.world.disk(host, LOG).names().into_iter().filter(|it| it.starts_with('0')).collect()
+}
+
+/// The trimmer is to keep less, and loses its power when it has removed one file.
+fn dies_trimming(all: &mut Machines) {
+    let oldest = files(all, TRIMMER).remove(0);
+    all.crash(TRIMMER);
+    all.start(TRIMMER);
+    let builder = all.node(TRIMMER).log("orders").existing().keep(KEEP / 4);
+    let _opened = all.begin(TRIMMER, builder.open());
+    while files(all, TRIMMER).contains(&oldest) {
+        all.run_for(MS / 20);
+    }
+    all.crash(TRIMMER);
+}
+
+/// It is the only voter when it does so. Then a bit is wrong where term 2 begins.
 fn trimming_is_cut_short(all: &mut Machines) {
     members(all, TRIMMER, &[TRIMMER]);
     all.crash(THIRD);
     write(all, TRIMMER, 45);
     all.run_for(secs(3));
-    let disk = all.world.disk(TRIMMER, LOG);
-    let files = || Vec::from_iter(disk.names().into_iter().filter(|it| it.starts_with('0')));
-    let oldest = files().remove(0);
-    all.crash(TRIMMER);
-    all.start(TRIMMER);
-    let builder = all.node(TRIMMER).log("orders").existing().keep(KEEP / 4);
-    let _opened = all.begin(TRIMMER, builder.open());
-    while files().contains(&oldest) {
-        all.run_for(MS / 20);
-    }
-    all.crash(TRIMMER);
+    dies_trimming(all);
     let (file, mut bytes, at) = term_of(all, TRIMMER, CONFIRMED);
     bytes[at + 3] ^= 1;
-    disk.put(&file, &bytes);
+    all.world.disk(TRIMMER, LOG).put(&file, &bytes);
     all.start(TRIMMER);
     all.open([TRIMMER], |log| log.existing());
     all.log(TRIMMER);
 }
 
-/// The two that are left hand the lead to and fro until the log is in this term.
-fn until_term(all: &mut Machines, term: u64) {
-    while let Some(status) = Some(all.status(THIRD)).filter(|it| it.term < term) {
-        elect(all, if status.leader == Some(id(THIRD)) { TRIMMER } else { THIRD });
+/// These two hand the lead to and fro until the log is in this term.
+pub fn until_term(all: &mut Machines, [one, other]: [u32; 2], term: u64) {
+    while let Some(status) = Some(all.status(other)).filter(|it| it.term < term) {
+        elect(all, if status.leader == Some(id(other)) { one } else { other });
     }
 }
 
@@ -92,9 +100,9 @@ fn until_term(all: &mut Machines, term: u64) {
 fn many_terms_pass(all: &mut Machines) {
     const LATER: &str = "some terms later";
     members(all, TRIMMER, &[TRIMMER, THIRD]);
-    until_term(all, 100);
+    until_term(all, [TRIMMER, THIRD], 100);
     put(all, TRIMMER, LATER);
-    until_term(all, 2_070);
+    until_term(all, [TRIMMER, THIRD], 2_070);
     write(all, TRIMMER, 200);
     all.crash(THIRD);
     let ((file, mut bytes, start), (same, _, end)) =
@@ -142,4 +150,52 @@ fn damage_in_a_file_that_is_to_be_removed_confirms_no_record_of_an_old_leader() 
 #[test]
 fn nor_does_damage_that_begins_thousands_of_terms_ago_and_ends_in_a_term_that_is_known() {
     both_return(many_terms_pass, &[ARCHIVE, TRIMMER, THIRD]);
+}
+
+#[test]
+fn an_archive_gets_all_that_is_left_of_a_trim_that_was_cut_short() {
+    const OTHER: u32 = 1;
+    for (seed, is_new) in (0..32).flat_map(|seed| [(seed, true), (seed, false)]) {
+        let mut all = Machines::seeded(seed, &[""; 2], |_, _| MS);
+        all.open([TRIMMER], |log| log.voters([id(TRIMMER)]).keep(4 * KEEP));
+        all.log(TRIMMER);
+        if !is_new {
+            all.open([OTHER], |log| log.existing());
+            all.log(OTHER);
+        }
+        write(&mut all, TRIMMER, 100);
+        all.crash(OTHER);
+        put(&mut all, TRIMMER, CONFIRMED);
+        let written = write(&mut all, TRIMMER, 48);
+        dies_trimming(&mut all);
+        if files(&all, TRIMMER).len() < 2 {
+            continue;
+        }
+        if !is_new {
+            damage(&mut all, TRIMMER, CONFIRMED.as_bytes());
+        }
+        [TRIMMER, OTHER].into_iter().for_each(|host| all.start(host));
+        all.open([TRIMMER, OTHER], |log| log.existing());
+        let had = read(&mut all, TRIMMER, &written);
+        members(&mut all, OTHER, &[OTHER]);
+        assert_eq!(read(&mut all, OTHER, &written), had, "seed {seed}, new: {is_new}");
+    }
+}
+
+#[test]
+fn an_archive_with_thousands_of_terms_gets_its_oldest_file_back() {
+    let (mut all, both) = (Machines::new(&[""; 3]), [TRIMMER, THIRD]);
+    all.open(both, |log| log.voters(both.map(id)));
+    let written = write(&mut all, THIRD, 5);
+    until_term(&mut all, both, 2_070);
+    while files(&all, THIRD).len() < 2 {
+        write(&mut all, THIRD, 500);
+    }
+    write(&mut all, THIRD, 1);
+    all.crash(THIRD);
+    let file = files(&all, THIRD).remove(0);
+    all.world.disk(THIRD, LOG).hold().run(StoreOp::Remove { file }).expect("it is there");
+    all.start(THIRD);
+    all.open([THIRD], |log| log.existing());
+    assert_eq!(read(&mut all, THIRD, &written), written);
 }

@@ -203,7 +203,7 @@ impl Node {
                 self.ask(LEADER, at.term, Say::Base { at, visible: position, listed: 1, members: members() });
                 let from = self.copy.status().committed + 1;
                 for node in [LEADER, RIVAL] {
-                    let answer = Answer::Trimmed(position);
+                    let answer = Answer::Trimmed(at);
                     self.hear(node, &Message::Upkeep(Upkeep::Pulled { from, answer }));
                 }
                 if !self.is_dead {

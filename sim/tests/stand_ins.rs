@@ -5,6 +5,7 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD};
 use crate::common::{MS, secs};
+use crate::forgotten_terms::until_term;
 use crate::holes::{damage, elect, put};
 use crate::mended::{LOG, read, write};
 
@@ -33,9 +34,7 @@ fn a_new_archive_takes_records_of_an_earlier_term_behind_a_stand_in() {
     for _ in 0..(12 << 20) / RECORD.len() / 200 + 1 {
         whole.extend(write(&mut all, TRIMMER, 200));
     }
-    while let Some(status) = Some(all.status(CURRENT)).filter(|it| it.term < 2_070) {
-        elect(&mut all, if status.leader == Some(id(CURRENT)) { TRIMMER } else { CURRENT });
-    }
+    until_term(&mut all, [TRIMMER, CURRENT], 2_070);
     elect(&mut all, TRIMMER);
     whole.extend(write(&mut all, TRIMMER, 200));
 

@@ -152,7 +152,7 @@ impl Cluster {
 
     /// The next thing arrives that is on this way. Whether there was one.
     pub fn deliver(&mut self, from: usize, to: usize) -> bool {
-        let Some(what) = self.links.receive(from, to) else { return false };
+        let Some(what) = self.links.receive(from, to, &mut self.dice) else { return false };
         match &what {
             Link::Came(bytes) => {
                 note!(self, "{from} to {to}: {:.500}", format!("{:?}", Message::decode_exact(bytes)))

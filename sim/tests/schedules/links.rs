@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::time::Duration;
 
+use net_proto::replica::is_submit;
 use net_proto::replica::plane::Link;
 
 use super::dice::Dice;
@@ -81,9 +82,13 @@ impl Links {
         }
     }
 
-    pub fn receive(&mut self, from: usize, to: usize) -> Option<Link> {
-        let way = &mut self.ways[from][to];
-        if way.is_frozen { None } else { way.waiting.pop_front() }
+    /// Submissions may have a lane of their own, so they and the other messages overtake each other.
+    pub fn receive(&mut self, from: usize, to: usize, dice: &mut Dice) -> Option<Link> {
+        let way = Some(&mut self.ways[from][to]).filter(|way| !way.is_frozen)?;
+        let lanes = way.waiting.iter().map_while(|it| if let Link::Came(it) = it { Some(it) } else { None });
+        let mut lanes = lanes.map(|message| is_submit(message));
+        let other = lanes.next().and_then(|first| lanes.position(|lane| lane != first));
+        way.waiting.remove(other.filter(|_| dice.one_in(2)).map_or(0, |index| index + 1))
     }
 
     pub fn freeze(&mut self, from: usize, to: usize) {

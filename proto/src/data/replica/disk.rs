@@ -26,6 +26,8 @@ pub(super) const FOLDS: &[u8] = b"replica:folds";
 const FIRST: &[u8] = b"replica:first";
 /// The key of the mark with the last position of the newest [hole](Hole).
 const HOLE: &[u8] = b"replica:hole";
+/// The key of the mark with the last position of the files that a copy has removed, or is about to.
+pub(super) const REMOVED: &[u8] = b"replica:removed";
 /// Most runs of a commit, and so of a batch.
 pub(super) const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
@@ -85,6 +87,17 @@ pub(super) fn earlier_in(mark: Option<&[u8]>) -> impl Iterator<Item = Range<u64>
     let (numbers, _) = mark.unwrap_or_default().as_chunks::<8>();
     let all = numbers.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
     all.map(|[first, end]| first..end)
+}
+
+/// Up to which position a copy with this mark [`REMOVED`] may have removed its files itself. Earlier programs have no such mark, and have
+/// moved the base for that.
+pub(super) fn removed_in(mark: Option<&[u8]>, kept: &Kept) -> u64 {
+    let base = if kept.outline.is_full() { 0 } else { kept.outline.base.position };
+    mark.and_then(position_in).unwrap_or(base)
+}
+
+fn position_in(mark: &[u8]) -> Option<u64> {
+    mark.try_into().ok().map(u64::from_le_bytes)
 }
 
 /// The mark that has these.
@@ -255,7 +268,17 @@ impl Disk {
     }
 
     fn marked_position(&self, key: &[u8]) -> Option<u64> {
-        self.files.marked(key)?.try_into().ok().map(u64::from_le_bytes)
+        self.files.marked(key).and_then(position_in)
+    }
+
+    /// If it has removed a file that no mark speaks of, it notes all that are due: a commit for each one of a backlog would take the room
+    /// of the newest records.
+    pub fn note_removed(&mut self) {
+        let noted = self.marked_position(REMOVED).unwrap_or(0).max(self.summary.gone);
+        if noted < self.files.oldest() - 1 {
+            let due = if planted!(EachFileNoted) { self.files.oldest() } else { self.files.oldest_to_stay() };
+            _ = self.files.mark(REMOVED, &(due - 1).to_le_bytes());
+        }
     }
 
     /// This is in the very next commit, which may come before that of the first write.

@@ -268,6 +268,23 @@ impl Replica {
         self.settle(now, out);
     }
 
+    /// Does without the committed records up to this place, as behind a BASE. But the leader waits for the answer to a later one, so nothing
+    /// is acknowledged.
+    pub(super) fn leave_out(
+        &mut self,
+        now: Instant,
+        last: Place,
+        visible: u64,
+        settled: (u64, Members),
+        out: &mut Vec<Out>,
+    ) {
+        let promised = (self.matched, self.owes_ack);
+        let before = self.kept.outline.at(self.committed).unwrap_or_default();
+        self.begin_anew(now, Place { term: last.term.max(before.term), ..last }, visible, settled, out);
+        (self.matched, self.owes_ack) = promised;
+        self.settle(now, out);
+    }
+
     pub(super) fn begin_anew(
         &mut self,
         now: Instant,

@@ -580,7 +580,7 @@ impl Replicated {
             }
             (Some(_), Opening::Join(_)) if self.is_foreign() => Err(Failure::Foreign),
             (Some(kept), _) => {
-                self.miss_lost_files(kept.outline.base.position);
+                self.miss_lost_files(&kept);
                 let first = if self.mending.rebuilds { self.gone() + 1 } else { self.disk.start };
                 self.phase = Phase::Loading(kept);
                 self.told.push_back(Told::From(self.disk.start));

@@ -44,6 +44,11 @@ const GRANTS: u8 = 34;
 const NOTED: u8 = 35;
 const HEADWAY: u8 = 36;
 
+/// Whether this message is a SUBMIT. Those keep their order, but not their place among the others.
+pub fn is_submit(message: &[u8]) -> bool {
+    message.first() == Some(&SUBMIT)
+}
+
 /// What somebody wants of the leader. It is done if it can be now. Who asks says it again until it is [granted](Message::Granted).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::disk::{EARLIER, FOLDS, SUMMARY, Summary, earlier_in, folds_in};
+use super::disk::{EARLIER, FOLDS, REMOVED, SUMMARY, Summary, earlier_in, folds_in, removed_in};
 use super::{Kept, Note, Saved};
 use crate::codec::Wire;
 use crate::log::{Inspector, REPLICA};
@@ -42,11 +42,12 @@ impl Missing {
 
 /// The first position that a copy has by its marks.
 fn first_kept(inspector: &Inspector) -> Option<u64> {
-    let base = Kept::decode_exact(inspector.marked(REPLICA)?).ok()?.outline.base.position;
+    let kept = Kept::decode_exact(inspector.marked(REPLICA)?).ok()?;
+    let removed = removed_in(inspector.marked(REMOVED), &kept);
     let gone = Summary::read(inspector.marked(SUMMARY)?)?.gone;
     // What it has from before a gap goes before anything behind that does.
-    let earlier = earlier_in(inspector.marked(EARLIER)).next().filter(|_| base <= gone);
-    Some(earlier.map_or(base.max(gone).saturating_add(1), |positions| positions.start))
+    let earlier = earlier_in(inspector.marked(EARLIER)).next().filter(|_| removed <= gone);
+    Some(earlier.map_or(removed.max(gone).saturating_add(1), |positions| positions.start))
 }
 
 /// Whether the copy that this inspector has read to its end does without these records, as the others had trimmed them when it came to

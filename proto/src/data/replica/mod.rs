@@ -20,6 +20,7 @@ mod hole;
 mod kept;
 mod lag;
 mod lead;
+mod line;
 mod lineage;
 mod log;
 mod message;
@@ -57,7 +58,7 @@ pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
 pub use lineage::Lineage;
 pub use log::{Failure, Opening, Replicated, Told};
-pub use message::{Message, Stamp, Wish, message_samples, steering_samples};
+pub use message::{Message, Stamp, Wish, is_submit, message_samples, steering_samples};
 pub use missing::{Missing, is_gap};
 pub use notes::{Note, Stage, Standing, Standings, Step};
 pub use pace::Timeouts;
@@ -103,7 +104,7 @@ pub enum In {
         /// Records from there on, as many as shall be sent at once. None: the disk does not have them any more.
         runs: Vec<Run>,
     },
-    /// The log has removed the records up to this position, or is about to. Only committed ones.
+    /// The log has removed the records up to this position. Only committed ones.
     Trimmed(u64),
     /// Whether the copy is being recovered. Meanwhile it votes, but does not stand.
     Unfit(bool),
@@ -407,10 +408,9 @@ impl Replica {
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),
             In::Unfit(is_unfit) => self.is_unfit = is_unfit,
             In::Trimmed(upto) => {
-                // The base is no promise, so nothing waits for this write.
+                // The base is no promise, so it takes no write of its own.
                 if upto <= self.committed && self.kept.outline.trim(upto) {
                     self.is_changed |= planted!(EachFileNoted);
-                    self.write_kept(now, out);
                 }
             }
         }
@@ -550,18 +550,14 @@ impl Replica {
     /// Writes what must not be forgotten, if that changed.
     fn keep(&mut self, now: Instant, out: &mut Vec<Out>) {
         if self.is_changed {
-            self.write_kept(now, out);
+            let after = self.last().position;
+            self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept: None }, out);
         }
-    }
-
-    fn write_kept(&mut self, now: Instant, out: &mut Vec<Out>) {
-        let (after, kept) = (self.last().position, Some(self.kept.clone()));
-        self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept }, out);
     }
 
     fn write(&mut self, now: Instant, write: Write, out: &mut Vec<Out>) {
         let is_kept = mem::take(&mut self.is_changed);
-        let kept = write.kept.or_else(|| is_kept.then(|| self.kept.clone()));
+        let kept = is_kept.then(|| self.kept.clone());
         self.writes.push_back(Writing { end: self.last().position, since: now, is_kept });
         out.push(Out::Write(Write { kept, ..write }));
     }

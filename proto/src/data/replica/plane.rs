@@ -1,6 +1,6 @@
 //! Lanes between the copies of logs: one for each log and pair of nodes.
 //!
-//! The plane knows no frames. It tells a [`Replicated`](super::Replicated) whom it can talk to, carries its messages, and lets only
+//! The plane tells a [`Replicated`](super::Replicated) whom it can talk to, carries its messages, and lets only
 //! nodes through that may host the log's name.
 //!
 //! A log that does not keep up with its messages slows their senders: its lanes get no credit back until it has [taken](Command::Taken) more.
@@ -16,6 +16,7 @@ use core::mem;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::line::{Line, Violation};
 use super::message::MAX_MESSAGE;
 use crate::authority::{Pass, Right};
 use crate::identity::EntityId;
@@ -27,9 +28,13 @@ use crate::time::{Duration, Instant, Reason};
 /// The plane's number on the wire. Compositions give it the same.
 pub const KIND: u8 = 5;
 /// The first byte of a lane's head; the log's name follows.
-const VERSION: u8 = 13;
-/// Longest piece of a message.
-const PIECE: usize = 64 << 10;
+const VERSION: u8 = 14;
+/// The first bytes of the head of a [second lane](super::line); the number of its link follows.
+const SECOND: [u8; 2] = [VERSION, 0];
+/// Most of those that a node opens to another one. Its 1,024 places there are for the first lanes of logs, and for other planes.
+const MAX_SECOND: usize = 128;
+/// Twice the share of the link that other lanes have.
+const PRIORITY: u8 = 32;
 /// Events and calls that wait for this very log may hold all of the node's pool.
 const CREDIT: Allowance = Allowance::Unpooled;
 /// Bytes that wait for one lane. Who is further behind gets a new one.
@@ -99,7 +104,8 @@ pub enum Command {
 /// What happens between a log and the copy on another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Link {
-    /// They can talk, over the link with this number. Its messages arrive in order; only the last ones can be lost.
+    /// They can talk, over the link with this number. Its submissions arrive in order, and so do its other messages; of each only the
+    /// last ones can be lost.
     Up(u64),
     /// Not any more.
     Down,
@@ -156,23 +162,6 @@ impl Seat {
 
 /// A node, and a log that is open here.
 type Key = (EntityId, u64);
-
-#[derive(Debug, Default)]
-struct Line {
-    lane: Option<Lane>,
-    /// This node opened the lane.
-    is_own: bool,
-    /// The number of the link, once it is up.
-    link: Option<u64>,
-    pass: Option<Pass>,
-    queue: VecDeque<Bytes>,
-    queued: usize,
-    /// The first pieces of a message.
-    coming: Vec<u8>,
-    /// No lane is opened before.
-    rests: Option<Instant>,
-    tries: u32,
-}
 
 /// The plane. It costs nothing until a replicated log is opened.
 #[derive(Debug)]
@@ -286,11 +275,10 @@ impl ReplicaPlane {
         self.changed.insert(key.0);
     }
 
-    /// Forgets a line. Its lane is closed with this code, unless it is over already. Answers how often it was tried in vain.
+    /// Forgets a line. With a code its lanes are closed, unless they are over already. Answers how often it was tried in vain.
     fn remove(&mut self, key: Key, code: Option<u16>) -> u32 {
         let Some(line) = self.lines.remove(&key) else { return 0 };
-        if let Some(lane) = line.lane {
-            self.lanes.remove(&lane);
+        for lane in line.lanes().filter(|lane| self.lanes.remove(lane).is_some()) {
             self.closing.extend(code.map(|code| (lane, code)));
         }
         if let Some(until) = line.rests {
@@ -303,12 +291,12 @@ impl ReplicaPlane {
         line.tries
     }
 
-    /// Ends the lane of a line. If the node is wanted, another one is opened later.
-    fn cut(&mut self, key: Key, code: Option<u16>) {
-        let tries = self.remove(key, code);
+    /// Ends the lanes of a line. If the node is wanted, another one is opened later.
+    fn cut(&mut self, key: Key, code: u16) {
+        let tries = self.remove(key, Some(code));
         if self.seats.get(&key.1).is_some_and(|seat| seat.wanted.contains(&key.0)) {
             let until = self.now + RETRY * (1u32 << tries.min(6));
-            self.lines.insert(key, Line { rests: Some(until), tries: tries + 1, ..Line::default() });
+            self.lines.insert(key, Line::new(None, Some(until), tries + 1));
             self.resting.insert((until, key));
         }
     }
@@ -341,6 +329,9 @@ impl ReplicaPlane {
             self.changed.insert(node);
             return;
         }
+        if let Some(Ok(link)) = head.strip_prefix(&SECOND).map(<[u8; 8]>::try_from) {
+            return self.opened_second(peer, lane, u64::from_le_bytes(link));
+        }
         let name = head.get(1..).and_then(|name| core::str::from_utf8(name).ok());
         let (Some(node), Some(seat)) = (self.nodes.get(&peer), name.and_then(|name| self.names.get(name)))
         else {
@@ -358,30 +349,49 @@ impl ReplicaPlane {
             return self.closing.push((lane, OVER));
         }
         let tries = self.remove(key, Some(OVER));
-        self.lines.insert(key, Line { lane: Some(lane), tries, ..Line::default() });
+        self.lines.insert(key, Line::new(Some(lane), None, tries));
         self.lanes.insert(lane, key);
         self.dirty.insert(key);
     }
 
-    /// A piece came: a byte that says whether more of its message follow, and a part of that.
-    fn came(&mut self, key: Key, piece: &[u8]) {
+    /// A node has opened a second lane for the link with this number, which may be over by now.
+    fn opened_second(&mut self, peer: Peer, lane: Lane, link: u64) {
+        let lines = self.nodes.get(&peer).map(|node| self.lines.range_mut((*node, 0)..=(*node, u64::MAX)));
+        match lines.into_iter().flatten().find_map(|(key, line)| line.accept(link, lane).then_some(*key)) {
+            Some(key) => {
+                self.lanes.insert(lane, key);
+                self.dirty.insert(key);
+            }
+            None => self.closing.push((lane, OVER)),
+        }
+    }
+
+    fn came(&mut self, key: Key, lane: Lane, piece: &[u8]) {
         // Who accepts a lane speaks first.
         if self.lines.get(&key).is_some_and(|line| line.is_own && line.link.is_none()) {
             self.up(key);
         }
         let Some(line) = self.lines.get_mut(&key) else { return };
-        match piece.split_first() {
-            Some((more @ 0..=1, part))
-                if line.link.is_some() && line.coming.len() + part.len() <= MAX_MESSAGE =>
-            {
-                line.coming.extend_from_slice(part);
-                if *more == 0 {
-                    let what = Link::Came(mem::take(&mut line.coming).into());
-                    self.news.push((Event { seat: key.1, node: key.0, what }, line.pass));
-                }
+        match line.came(lane, piece) {
+            Ok(Some(message)) => {
+                self.news.push((Event { seat: key.1, node: key.0, what: Link::Came(message) }, line.pass));
             }
-            _ => self.cut(key, Some(VIOLATION)),
+            // It may have been about a second lane.
+            Ok(None) => _ = self.dirty.insert(key),
+            Err(Violation) => self.cut(key, VIOLATION),
         }
+    }
+
+    fn closed(&mut self, key: Key, lane: Lane, how: Ended) {
+        let Some(line) = self.lines.get_mut(&key) else { return };
+        self.lanes.remove(&lane);
+        if matches!(how, Ended::ByPeer(_)) && line.outlives(lane) {
+            return;
+        }
+        if how == Ended::ByPeer(NO_RIGHT) && line.is_own {
+            self.tell(key, Link::Refuses);
+        }
+        self.cut(key, OVER);
     }
 
     fn hear(&mut self, peer: Peer, is_heard: bool) {
@@ -441,7 +451,7 @@ impl ReplicaPlane {
                 if line.lane.is_none() {
                     self.tell(key, Link::Barred);
                 }
-                return self.cut(key, Some(NO_RIGHT));
+                return self.cut(key, NO_RIGHT);
             };
             line.pass = Some(pass);
         }
@@ -451,38 +461,30 @@ impl ReplicaPlane {
         }
         let Some(lane) = line.lane else {
             let head = [&[VERSION], seat.name.as_bytes()].concat();
-            let spec =
-                LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 32, head: &head, control: false };
-            line.lane = self.peers.get(&key.0).and_then(|peer| fx.open(*peer, &spec));
+            line.lane = self.peers.get(&key.0).and_then(|peer| open(fx, *peer, &head, PRIORITY));
             line.is_own = line.lane.is_some();
-            line.lane.into_iter().for_each(|lane| fx.allow(lane, CREDIT));
             return self.lanes.extend(line.lane.map(|lane| (lane, key)));
         };
         if !line.is_own && line.link.is_none() {
             fx.allow(lane, CREDIT);
             return self.up(key);
         }
-        let most = fx.largest(lane).unwrap_or(PIECE).clamp(2, PIECE) - 1;
-        while let Some(message) = line.queue.front_mut() {
-            let len = message.len().min(most);
-            let Some((more, room)) = fx.reserve(lane, 1 + len).and_then(<[u8]>::split_first_mut) else {
-                break;
-            };
-            *more = u8::from(len < message.len());
-            let part = message.split_to(len);
-            if let Some(room) = room.get_mut(..len) {
-                room.copy_from_slice(&part);
-            }
-            // What is lost at a shutdown is lost as in a crash, which the log survives.
-            fx.commit_aside(lane, 1 + len);
-            line.queued -= len;
-            if message.is_empty() {
-                line.queue.pop_front();
-            }
+        if let Some(link) = line.wanted() {
+            return self.open_second(fx, key, link);
         }
-        if !line.queue.is_empty() && fx.is_spent() {
+        if line.send(fx) {
             self.dirty.insert(key);
         }
+    }
+
+    /// A node wants a second lane for its link with this number.
+    fn open_second(&mut self, fx: &mut dyn Effects, key: Key, link: u64) {
+        let has_place = self.lines_to(key.0).filter(|(_, line)| line.has_granted()).count() < MAX_SECOND;
+        let (head, peer) = ([&SECOND[..], &link.to_le_bytes()].concat(), self.peers.get(&key.0));
+        let second = peer.filter(|_| has_place).and_then(|peer| open(fx, *peer, &head, PRIORITY / 2));
+        self.lines.get_mut(&key).into_iter().for_each(|line| line.grant(second));
+        self.lanes.extend(second.map(|lane| (lane, key)));
+        self.dirty.insert(key);
     }
 
     /// One watch serves all logs that a node shares with this one.
@@ -500,6 +502,13 @@ impl ReplicaPlane {
             fx.allow_pause(*peer, pause);
         }
     }
+}
+
+fn open(fx: &mut dyn Effects, peer: Peer, head: &[u8], priority: u8) -> Option<Lane> {
+    let lane =
+        fx.open(peer, &LaneSpec { kind: KIND, mode: Mode::Reliable, priority, head, control: false })?;
+    fx.allow(lane, CREDIT);
+    Some(lane)
 }
 
 impl Plane for ReplicaPlane {
@@ -534,16 +543,12 @@ impl Plane for ReplicaPlane {
             In::Msg(_, lane, _, piece) => {
                 *self.owed.entry(lane).or_default() += charge(piece.len());
                 if let Some(key) = self.lanes.get(&lane).copied() {
-                    self.came(key, piece);
+                    self.came(key, lane, piece);
                 }
             }
             In::Closed(lane, how) => {
                 if let Some(key) = self.lanes.get(&lane).copied() {
-                    if how == Ended::ByPeer(NO_RIGHT) && self.lines.get(&key).is_some_and(|line| line.is_own)
-                    {
-                        self.tell(key, Link::Refuses);
-                    }
-                    self.cut(key, None);
+                    self.closed(key, lane, how);
                 } else if let Some(node) = self.silence.closed(lane) {
                     self.changed.insert(node);
                     self.tell_silence(node);
@@ -583,10 +588,9 @@ impl Plane for ReplicaPlane {
                 let Some(line) = self.lines.get_mut(&key).filter(|line| line.link == Some(link)) else {
                     return;
                 };
-                line.queued += message.len();
-                line.queue.push_back(message);
-                if line.queued > MAX_QUEUED {
-                    self.cut(key, Some(OVER));
+                line.push(link, message);
+                if line.queued() > MAX_QUEUED {
+                    self.cut(key, OVER);
                 }
                 self.dirty.insert(key);
             }
@@ -655,7 +659,7 @@ impl Plane for ReplicaPlane {
 
     fn ceiling(&self) -> u64 {
         let peers = self.peers.len() * 4 * size_of::<(EntityId, Peer)>() + self.silence.footprint();
-        (size_of::<Self>() + peers) as u64 + self.lines.len() as u64 * (MAX_QUEUED + 2 * MAX_MESSAGE) as u64
+        (size_of::<Self>() + peers) as u64 + self.lines.len() as u64 * (MAX_QUEUED + 3 * MAX_MESSAGE) as u64
     }
 
     fn admit(&self, kind: u8) -> Result<(), Refusal> {
@@ -756,7 +760,7 @@ mod tests {
             let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
             plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
             plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-            plane.handle(now, In::Opened(peer, lane, b"\x0dorders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0eorders"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             plane.handle(now, In::Msg(peer, lane, 0, b"\0one"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Came(Bytes::from_static(b"one"))]);
@@ -769,6 +773,28 @@ mod tests {
             assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
             assert_eq!(here.closed.pop(), (!closes).then_some((lane, NO_RIGHT)));
         }
+    }
+
+    #[test]
+    fn a_second_lane_belongs_to_one_link_which_ends_only_with_the_first_lane() {
+        let (now, peer, to) = (Instant::ZERO, forge::peer(1, 1), EntityId([2; 32]));
+        let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+        let lanes = [0, 1, 2, 3].map(|number| forge::lane(number, 0, KIND));
+        let second = |link: u64| [&SECOND[..], &link.to_le_bytes()].concat();
+        plane.handle(now, In::Up(peer, to, Incarnation { epoch: 1, random: 0 }));
+        plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
+        for (link, lane) in [(1, lanes[0]), (2, lanes[1])] {
+            plane.handle(now, In::Opened(peer, lane, b"\x0eorders"));
+            assert_eq!(heard(&mut plane, &mut here).pop(), Some(Link::Up(link)));
+            let message = alloc::vec![10; 1 << 20].into();
+            plane.command(now, Command::Send { seat: 1, to, link, message });
+        }
+        plane.handle(now, In::Opened(peer, lanes[2], &second(1)));
+        plane.handle(now, In::Opened(peer, lanes[3], &second(2)));
+        plane.handle(now, In::Closed(lanes[3], Ended::ByPeer(OVER)));
+        plane.handle(now, In::Msg(peer, lanes[1], 0, b"\0bye"));
+        assert_eq!(heard(&mut plane, &mut here), [Link::Came(Bytes::from_static(b"bye"))]);
+        assert_eq!(here.closed, [(lanes[0], OVER), (lanes[2], OVER)]);
     }
 
     #[test]
@@ -806,11 +832,11 @@ mod tests {
         let [first, second] = [0, 1].map(|number| forge::lane(number, 0, KIND));
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, first, b"\x0dorders"));
+        plane.handle(now, In::Opened(peer, first, b"\x0eorders"));
         plane.drain(&mut here);
         (0..5).for_each(|_| plane.handle(now, In::Msg(peer, first, 0, &alloc::vec![0; 1_000_000])));
         let weight = heard(&mut plane, &mut here).iter().map(Link::weight).sum();
-        plane.handle(now, In::Opened(peer, second, b"\x0dorders"));
+        plane.handle(now, In::Opened(peer, second, b"\x0eorders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
         plane.command(now, Command::Taken { seat: 1, weight });
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(2)]);
@@ -825,7 +851,7 @@ mod tests {
         plane.command(now, Command::Want { seat: 1, nodes: [node].into() });
         for (number, works, factor) in [(0, false, 1), (1, false, 2), (2, false, 4), (3, true, 1)] {
             let lane = forge::lane(number, 0, KIND);
-            plane.handle(now, In::Opened(peer, lane, b"\x0dorders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0eorders"));
             if works {
                 assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             }
@@ -841,7 +867,7 @@ mod tests {
         let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x0dorders"));
+        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x0eorders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
         plane.handle(now, In::Silent(peer));
         assert_eq!((heard(&mut plane, &mut here), here.complaints), ([Link::Silent].into(), 1));

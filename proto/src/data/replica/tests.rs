@@ -286,14 +286,12 @@ fn of_eight_voters_one_goes_first_that_is_not_heard() {
 }
 
 #[test]
-fn no_answer_waits_for_the_write_of_a_new_base() {
+fn a_new_base_takes_no_write() {
     let ([mut follower, ..], mut out) = (states(), Vec::new());
     for input in [In::Trimmed(2), In::Trimmed(1), In::Trimmed(2)] {
         follower.handle(NOW, input, &mut out);
     }
-    assert!(
-        matches!(&out[..], [Out::Write(Write { kept: Some(kept), .. })] if kept.outline.base == place(1, 2))
-    );
+    assert_eq!((follower.kept.outline.base, &out[..]), (place(1, 2), &[][..]));
     let frame = Frame { log: 7, replica: 2, term: 2, say: batch(place(2, 3)) };
     follower.handle(NOW, In::Frame { from: NODES[1], frame }, &mut out);
     assert_eq!(told(&follower, 1, out), "follower ACK");

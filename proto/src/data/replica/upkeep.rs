@@ -95,8 +95,8 @@ pub enum Answer {
     NotNow,
     /// Its disk has lost all from the first one up to this position. The term of the first one ends at that place, unless it has forgotten that.
     Lost(u64, Option<Place>),
-    /// It does without all up to this position.
-    Trimmed(u64),
+    /// It does without all up to this place. The term is 0 if it has forgotten that, and no later one stands in.
+    Trimmed(Place),
 }
 
 impl Answer {
@@ -106,7 +106,7 @@ impl Answer {
             Self::Records { runs, .. } => !runs.is_empty(),
             Self::NotNow => true,
             Self::Lost(through, end) => from <= *through && end.is_none_or(|end| from <= end.position),
-            Self::Trimmed(through) => from <= *through,
+            Self::Trimmed(last) => from <= last.position,
         }
     }
 
@@ -127,7 +127,10 @@ impl Answer {
             }
             1 => Self::NotNow,
             2 => Self::Lost(number(r, "through")?, (!r.is_empty()).then(|| Place::read(r)).transpose()?),
-            3 => Self::Trimmed(number(r, "through")?),
+            3 => match (number(r, "through")?, (!r.is_empty()).then(|| number(r, "term")).transpose()?) {
+                (_, Some(0)) => return Err(DecodeError::NotCanonical("term")),
+                (position, term) => Self::Trimmed(Place { term: term.unwrap_or(0), position }),
+            },
             _ => return Err(DecodeError::Invalid("answer")),
         })
     }
@@ -145,7 +148,11 @@ impl Answer {
                 w.u64(*through)?;
                 end.iter().try_for_each(|end| end.write(w))
             }
-            Self::Trimmed(through) => w.u8(3).and_then(|()| w.u64(*through)),
+            Self::Trimmed(Place { term, position }) => {
+                w.u8(3)?;
+                w.u64(*position)?;
+                if *term > 0 { w.u64(*term) } else { Ok(()) }
+            }
         }
     }
 }
@@ -292,7 +299,7 @@ impl Upkeep {
             ("PULLED", pulled(Answer::Records { term: 3, runs: [run].into() })),
             ("PULLED, wait", pulled(Answer::NotNow)),
             ("PULLED, lost", pulled(Answer::Lost(5, Some(Place { term: 3, position: 6 })))),
-            ("PULLED, gone", pulled(Answer::Trimmed(7))),
+            ("PULLED, gone", pulled(Answer::Trimmed(Place { term: 3, position: 7 }))),
             ("FORGOT", Self::Forgot(0x22)),
             ("COMING", Self::Coming),
             ("SIZE", Self::Size(1 << 16)),

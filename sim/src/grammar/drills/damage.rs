@@ -252,6 +252,26 @@ pub(super) fn amid_archive(crew: &mut Crew) -> Outcome {
     crew.equal("lost: a reader is told of a record that nobody has", is_there, !is_last)
 }
 
+/// The only archive has come when the first records were trimmed. A new one gets all that this has, and takes its place.
+pub(super) fn late_archive(crew: &mut Crew) -> Outcome {
+    crew.open_as(&VOTERS, &|log| log.keep(KEEP))?;
+    crew.elects(1)?;
+    crew.trim(&VOTERS)?;
+    crew.open(&[SPARE])?;
+    crew.names(&[1, 2, SPARE])?;
+    let first = crew.appends(SPARE, Kind::Plain, 0)?;
+    if crew.case([false, true]) {
+        [2, 1].into_iter().try_for_each(|node| crew.elects(node))?;
+    }
+    crew.trim(&[1, 2])?;
+    crew.closes(3)?;
+    crew.wipes(3);
+    crew.open(&[3])?;
+    let is_there = crew.finds(3, first)?;
+    crew.holds("kept: a new archive has the records of the old one", is_there)?;
+    crew.names(&VOTERS)
+}
+
 /// The voters are changed, and the new archive has not got what the old one has: that was away, or has it from before a gap.
 pub(super) fn sole_archive(crew: &mut Crew) -> Outcome {
     crew.open_as(&VOTERS, &|log| log.keep(KEEP))?;

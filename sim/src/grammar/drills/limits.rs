@@ -130,6 +130,28 @@ pub(super) fn far(crew: &mut Crew) -> Outcome {
     joins(crew, first, ms(36_000))
 }
 
+/// A voter that the majority needs appends what its link takes in 24 s, in one piece or in many.
+pub(super) fn burst(crew: &mut Crew) -> Outcome {
+    let count = crew.case([3, 48]);
+    crew.open(&VOTERS)?;
+    crew.elects(1)?;
+    crew.closes(3)?;
+    crew.world.link(2, 1).config =
+        LinkConfig { rate: Some(1_000_000), queue: 16 << 10, ..LinkConfig::delay(ms(1)) }.into();
+    let records = Vec::from_iter((0..count).map(|n| Kind::Plain.numbered(100 + n, 3_000_000 / count)));
+    let calls = Vec::from_iter(records.iter().map(|record| crew.begins_to_append(2, record.clone())));
+    crew.world.run_for(ms(500))?;
+    crew.patience = ms(2_000);
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.latest(1)?;
+    crew.patience = PATIENCE + ms(30_000);
+    for (record, call) in records.into_iter().zip(&calls) {
+        let position = crew.succeeds("committed: a slow link carries all in the end", call)?;
+        crew.confirms(Kind::Plain, record, position)?;
+    }
+    Ok(())
+}
+
 /// Its reader meets a damaged record while an archive fetches what it has missed, from the only member that has both. The link is
 /// slow; or the disk of that member is, so that the answers which are due take longer than a turn.
 pub(super) fn damaged_meanwhile(crew: &mut Crew) -> Outcome {

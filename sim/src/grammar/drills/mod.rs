@@ -480,6 +480,8 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("five voters lose one leader after the other", walks::failovers),
     ("more goes through the lanes than may wait in them", walks::endurance),
     ("founders and learners meet nodes that talk to nobody", founding::mixes),
+    ("the only archive has begun late when a new one comes", damage::late_archive),
+    ("a voter behind a slow link appends much at once", limits::burst),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

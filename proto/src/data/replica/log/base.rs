@@ -56,6 +56,8 @@ struct Missing {
     is_damage: bool,
     /// Where the term of the first one ends, or a later one that stands in for it.
     term_ends: Option<Place>,
+    /// The last one that a member has trimmed, of the member that has the most.
+    trimmed: Option<Place>,
 }
 
 impl Missing {
@@ -66,7 +68,8 @@ impl Missing {
             from: its.from,
             through: known.through.min(its.through),
             is_damage: known.is_damage || its.is_damage,
-            term_ends: known.term_ends.or(its.term_ends),
+            term_ends: known.term_ends.into_iter().chain(its.term_ends).min(),
+            trimmed: known.trimmed.into_iter().chain(its.trimmed).min_by_key(|it| it.position),
         };
     }
 }
@@ -207,25 +210,33 @@ impl Replicated {
         self.others.iter().filter(|(node, other)| !is_awaited(node, other)).map(|(node, _)| *node).collect()
     }
 
-    /// Puts a hole in the place of damaged records, so that it can take those behind them. Whether it did.
+    /// Gets past the next records, which nobody has, so that it can take those behind them: with a hole if they are damaged, and else by
+    /// beginning behind them. Whether it did.
     fn bridge(&mut self, now: Instant, base: &mut Base) -> bool {
         let (Phase::Keeping(replica, _), Say::Base { visible, listed, members, .. }) =
             (&mut self.phase, &base.frame.say)
         else {
             return false;
         };
-        let Missing { from, through, is_damage, term_ends } = take(&mut base.missing);
+        let Missing { from, through, is_damage, term_ends, trimmed } = take(&mut base.missing);
+        if from != replica.committed + 1 {
+            return false;
+        }
         // A hole says that no voter has them, and states may go on without them for that.
         let is_asked = |node: &EntityId| *node == self.me || base.sources.contains(node);
         let is_lost = is_damage && members.voters().all(|voter| is_asked(&voter.node));
-        let is_next = is_lost && from == replica.committed + 1 && !planted!(DamageEndsSearch);
+        let is_of_use = |it: &Place| it.position < base.at.position && self.trimming.keep.is_none();
+        let settled = (*listed, members.clone());
         // With the term of the record before, a former leader would take its own records there for these.
-        let Some(end) = term_ends.filter(|_| is_next) else { return false };
-        let through = through.min(base.at.position).min(from + u64::from(MAX_RUN) - 1);
-        let last = through.min(end.position);
-        let hole = Hole { visible: last.min(*visible), settled: (*listed, members.clone()) };
-        let run = hole.run(replica.log, Place { position: from, ..end }, last);
-        replica.learn(now, end.term, [run].into(), Some(base.at), &mut self.out);
+        if let Some(end) = term_ends.filter(|_| is_lost && !planted!(DamageEndsSearch)) {
+            let last = through.min(base.at.position).min(from + u64::from(MAX_RUN) - 1).min(end.position);
+            let hole = Hole { visible: last.min(*visible), settled };
+            let run = hole.run(replica.log, Place { position: from, ..end }, last);
+            replica.learn(now, end.term, [run].into(), Some(base.at), &mut self.out);
+        } else if let Some(last) = trimmed.filter(|it| is_of_use(it) && !planted!(GapEndsSearch)) {
+            let last = Place { term: last.term.min(base.at.term), ..last };
+            replica.leave_out(now, last, last.position.min(*visible), settled, &mut self.out);
+        }
         (base.has_searched, base.idle) = (replica.committed < from, 0);
         !base.has_searched
     }
@@ -307,12 +318,14 @@ impl Replicated {
                 (base.idle, self.archive) = (0, self.trimming.keep.is_none().then_some((node, RESTART)));
             }
             Answer::NotNow => base.search.pass(node, Lack::ForNow),
-            Answer::Lost(through, _) | Answer::Trimmed(through) => {
-                let (is_damage, term_ends) =
-                    if let Answer::Lost(_, end) = answer { (true, end) } else { (false, None) };
-                base.missing.narrow(Missing { from, through, is_damage, term_ends });
-                // One that has lost these may have the next ones.
-                self.archive.take_if(|(archive, _)| *archive == node && !is_damage);
+            Answer::Lost(through, term_ends) => {
+                base.missing.narrow(Missing { from, through, is_damage: true, term_ends, trimmed: None });
+                base.search.pass(node, Lack::ForGood);
+            }
+            Answer::Trimmed(last) => {
+                let (through, trimmed) = (last.position, Some(last).filter(|it| it.term > 0));
+                base.missing.narrow(Missing { from, through, is_damage: false, term_ends: None, trimmed });
+                self.archive.take_if(|(archive, _)| *archive == node);
                 base.search.pass(node, Lack::ForGood);
             }
         }

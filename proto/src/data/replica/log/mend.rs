@@ -244,7 +244,7 @@ impl Replicated {
                 self.give_fetched(from, runs);
             }
             Answer::NotNow => damage.search.pass(node, Lack::ForNow),
-            Answer::Lost(through, _) | Answer::Trimmed(through) => {
+            Answer::Lost(through, _) | Answer::Trimmed(Place { position: through, .. }) => {
                 if !planted!(LostTooFar) {
                     damage.end = damage.end.min(through + 1);
                 }

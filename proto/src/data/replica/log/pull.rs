@@ -7,11 +7,11 @@ use core::mem;
 use super::{OWN, Other, Phase, REST, Replicated};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
-use crate::replica::Say;
 use crate::replica::disk::Runs;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::{Answer, Upkeep};
+use crate::replica::{Place, Say};
 use crate::storage::StoreError;
 use crate::time::Instant;
 
@@ -237,7 +237,7 @@ impl Replicated {
             Answer::Records { runs, .. } => {
                 *runs = placed(from, runs.drain(..)).0.between(from, pull.through)
             }
-            Answer::Trimmed(position) => other.trimmed = *position,
+            Answer::Trimmed(last) => other.trimmed = last.position,
             Answer::Lost(..) | Answer::NotNow => {}
         }
         match need {
@@ -272,7 +272,7 @@ impl Replicated {
             return self.answer(node, from, Answer::NotNow);
         }
         if from <= gone {
-            return self.answer(node, from, Answer::Trimmed(gone.min(applied)));
+            return self.answer(node, from, self.trimmed(gone.min(applied)));
         }
         let Some(Other { link, pulls, .. }) = self.others.get_mut(&node) else { return };
         if let Phase::Keeping(replica, _) = &self.phase
@@ -312,8 +312,8 @@ impl Replicated {
                 Some(term_ends) => Answer::Lost(before(end), Some(term_ends)),
                 // The term of its base stands in. No log has that where it had not begun, so no other record can be taken for one of these.
                 None if outline.is_full() => Answer::Lost(forgotten, Some(outline.base)),
-                // Its base is ahead of the files that it has yet to remove. Others still know those terms, and would contradict.
-                None => Answer::Trimmed(forgotten),
+                // It has failed to remove that file. Others still know those terms, and would contradict.
+                None => Answer::Trimmed(Place { term: 0, position: forgotten }),
             }
         };
         let answer = match page.parts.as_deref() {
@@ -325,13 +325,21 @@ impl Replicated {
                 other.pulls.unsent = Runs(whole.collect());
                 other.pulls.take_unsent(&replica.kept.outline, from, through).unwrap_or(Answer::NotNow)
             }
-            Ok([Part::Lost { positions, why: Gone::Expired }, ..]) => Answer::Trimmed(before(positions.end)),
+            Ok([Part::Lost { positions, why: Gone::Expired }, ..]) => self.trimmed(before(positions.end)),
             Ok([Part::Lost { positions, .. }, ..]) => lost(positions.end),
             // It still has those of later files.
             Err(StoreError::NotFound) => self.disk.files.end_of_file(from).map_or(Answer::NotNow, lost),
             Ok([]) | Err(_) => Answer::NotNow,
         };
         self.answer(node, from, answer);
+    }
+
+    /// It does without the records up to this position.
+    fn trimmed(&self, position: u64) -> Answer {
+        let Phase::Keeping(replica, _) = &self.phase else { return Answer::NotNow };
+        let outline = &replica.kept.outline;
+        let known = outline.at(position).or(outline.is_full().then_some(outline.base));
+        Answer::Trimmed(Place { term: known.map_or(0, |it| it.term), position })
     }
 
     fn answer(&mut self, node: EntityId, from: u64, answer: Answer) {
@@ -443,7 +451,7 @@ mod tests {
     }
 
     fn own(position: u64) -> Run {
-        crate::replica::wire::own_run(7, crate::replica::Place { term: 1, position }, None)
+        crate::replica::wire::own_run(7, Place { term: 1, position }, None)
     }
 
     /// Where each begins, and how many records it has.

@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use super::lease::{Headway, Lease};
 use super::{Base, Opening, Other, Phase, Replicated, Told};
 use crate::identity::EntityId;
-use crate::replica::disk::{FOLDS, folds_in};
+use crate::replica::disk::{FOLDS, REMOVED, folds_in, removed_in};
 use crate::replica::message::Message;
 use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Roll, Saved, Snapshots, narrow, pass_over, put_last};
 use crate::replica::upkeep::{Holds, Room, Upkeep, WhenFull};
-use crate::replica::{In, Member, Members, Note, Place, Replica};
+use crate::replica::{In, Kept, Member, Members, Note, Place, Replica};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
@@ -255,11 +255,12 @@ impl Replicated {
         self.disk.summary.gone.max(self.disk.files.oldest() - 1)
     }
 
-    /// The copy is opened, and has noted that the records up to `base` are gone. It notes that only afterwards, so one that removes
-    /// whatever it has to for room cannot tell whether it has lost the next ones.
-    pub(super) fn miss_lost_files(&mut self, base: u64) {
-        if self.trimming.when_full != WhenFull::Trim {
-            self.disk.files.expect_from(base.max(self.disk.summary.gone).saturating_add(1));
+    /// The copy is opened. It notes only afterwards which files it has removed, so one that removes whatever it has to for room cannot
+    /// tell whether it has lost the next ones. Nor can one whose marks are damaged.
+    pub(super) fn miss_lost_files(&mut self, kept: &Kept) {
+        if self.trimming.when_full != WhenFull::Trim && !self.mending.rebuilds {
+            let removed = removed_in(self.disk.files.marked(REMOVED), kept);
+            self.disk.files.expect_from(removed.max(self.disk.summary.gone).saturating_add(1));
         }
     }
 
@@ -334,10 +335,9 @@ impl Replicated {
         self.beside.trim(self.disk.readable(0).start - 1);
         let is_trimmed = base < gone && gone <= committed;
         if is_trimmed {
-            // One commit for all files that are due: those of a backlog would take the room of the newest records.
-            let due = if planted!(EachFileNoted) { 0 } else { self.disk.files.oldest_to_stay() - 1 };
-            self.raft(now, In::Trimmed(due.clamp(gone, committed)));
+            self.raft(now, In::Trimmed(gone));
         }
+        self.disk.note_removed();
         self.send_base_to_full(now);
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
