@@ -278,12 +278,17 @@ impl Offers {
         });
     }
 
+    /// Its disk does not say which it has.
+    pub(crate) fn doubt_closed(&self) {
+        self.said.lock().unwrap_or_else(PoisonError::into_inner).has_dropped = true;
+    }
+
     /// Whether it says that it has a copy of this name which is not open.
     pub(crate) fn has_closed(&self, name: &str) -> bool {
         self.said.lock().unwrap_or_else(PoisonError::into_inner).closed.contains(name)
     }
 
-    /// Whether it may have such copies of which it says nothing, for want of room.
+    /// Whether it may have such copies of which it says nothing, as for want of room.
     pub(crate) fn has_dropped_closed(&self) -> bool {
         self.said.lock().unwrap_or_else(PoisonError::into_inner).has_dropped
     }

@@ -449,17 +449,16 @@ async fn tend(
             }
             let mut shown: BTreeSet<EntityId> =
                 mesh.find_nodes(&query).iter().map(|found| found.id).collect();
-            let (mut blank, mut closed) = (BTreeSet::new(), BTreeSet::new());
+            let (mut blank, mut asked) = (BTreeSet::new(), rivals.clone());
             if status.log.is_none() {
                 let is_blank = |id: &EntityId| mesh.is_marked(*id, &node.replicas, &name) == Some(false);
                 blank.extend(shown.difference(&rivals).copied().filter(is_blank));
                 // Who is away may have founded the log since, but not without those who are named.
                 let away = founding::away(&mesh, &name).into_iter().filter(|id| !dead.contains(id));
                 shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
-                shown.extend(&rivals);
-                closed = founding::closed(&mesh, &name, &dead);
-                shown.extend(&closed);
-                holders.complete(&mesh, &name, &dead, &mut shown);
+                asked.extend(founding::closed(&mesh, &name, &dead));
+                shown.extend(&asked);
+                asked.extend(holders.complete(&mesh, &name, &dead, &mut shown));
             }
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
             let mut wanted = shown.clone();
@@ -500,10 +499,13 @@ async fn tend(
                         witnessed = None;
                     }
                     // No tag tells that a rival has closed the log, and a node looks for a closed copy only when it is asked.
-                    _ if !rivals.is_empty() || !closed.is_empty() => {
+                    _ if !asked.is_empty() => {
                         pause(&mesh, AGAIN).await;
-                        let (open, silent) = founding::check(&mesh, &name, &rivals | &closed).await;
+                        let founding::Checked { open, holding, silent } =
+                            founding::check(&mesh, &name, asked).await;
                         rivals.retain(|id| open.contains(id) || silent.contains(id));
+                        holders.hear(&mesh, &holding);
+                        rivals.extend(holding);
                     }
                     // Nothing tells it of a new peer.
                     _ if seeks => pause(&mesh, AGAIN).await,

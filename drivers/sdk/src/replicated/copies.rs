@@ -75,7 +75,8 @@ async fn has_records(mesh: &Mesh, folder: &Path, until: rt::Instant) -> bool {
 pub(crate) async fn announce(mesh: &Mesh) {
     let Some(dir) = mesh.inner.hosts.dir() else { return };
     let (mut found, until) = (BTreeSet::new(), mesh.inner.runtime.now() + LISTING);
-    for name in names(mesh, dir).unwrap_or_default() {
+    let Some(names) = names(mesh, dir) else { return mesh.inner.replicas.doubt_closed() };
+    for name in names {
         if has_records(mesh, &folder_of(dir, &name), until).await {
             found.insert(name);
         }
@@ -125,6 +126,26 @@ pub(crate) fn is_closed(mesh: &Mesh, name: &str, node: EntityId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "tokio")]
+    #[tokio::test]
+    async fn a_node_that_could_not_list_its_copies_at_its_start_looks_again_when_it_is_asked() {
+        let dir = std::env::temp_dir().join(format!("net-unlisted-{}", std::process::id()));
+        let (copies, aside) = (dir.join(FOLDER), dir.join("aside"));
+        let start = || Mesh::builder().bind("127.0.0.1:0").dir(&dir).start();
+        let mesh = start().await.unwrap();
+        mesh.log("orders").voters([mesh.id()]).open().await.unwrap().close().await;
+        mesh.shutdown().await;
+
+        std::fs::rename(&copies, &aside).unwrap();
+        std::fs::write(&copies, "no folder").unwrap();
+        let mesh = start().await.unwrap();
+        std::fs::remove_file(&copies).unwrap();
+        std::fs::rename(&aside, &copies).unwrap();
+        assert_eq!([has_closed(&mesh, "orders").await, has_closed(&mesh, "other").await], [true, false]);
+        mesh.shutdown().await;
+        std::fs::remove_dir_all(&dir).unwrap();
+    }
 
     #[test]
     fn only_the_folder_of_a_name_counts_for_it() {

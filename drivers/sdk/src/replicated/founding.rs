@@ -77,18 +77,27 @@ pub(super) fn closed(mesh: &Mesh, name: &str, dead: &[EntityId]) -> Nodes {
     all.filter(|id| *id != mesh.id() && !dead.contains(id) && copies::is_closed(mesh, name, *id)).collect()
 }
 
-/// The nodes that a founder has seen with a copy, and when last. A restart takes their tags away for a while, but not their copies.
+/// The nodes that have told a founder of a copy, by a tag or by their word, and when last. A restart silences them for a while, and a tag
+/// may give way to another one; but their copies stay.
 #[derive(Default)]
 pub(super) struct Holders(BTreeMap<EntityId, rt::Instant>);
 
 impl Holders {
-    /// Notes those among `shown`, and adds those that may be about to tell of their copies again.
-    pub fn complete(&mut self, mesh: &Mesh, name: &str, dead: &[EntityId], shown: &mut Nodes) {
+    /// Notes those among `shown`, and adds those that may be about to tell of their copies again. The answer: those that have no tag for it,
+    /// and so have to be asked.
+    pub fn complete(&mut self, mesh: &Mesh, name: &str, dead: &[EntityId], shown: &mut Nodes) -> Nodes {
         let now = mesh.inner.runtime.now();
         let has_copy = |id: &&EntityId| mesh.is_marked(**id, &mesh.inner.replicas, name) == Some(true);
         self.0.extend(shown.iter().filter(has_copy).map(|id| (*id, now)));
         self.0.retain(|id, seen| *id != mesh.id() && !dead.contains(id) && now.since(*seen) < REOPENS);
         shown.extend(self.0.keys());
+        self.0.keys().filter(|id| !has_copy(id)).copied().collect()
+    }
+
+    /// These have just said that they have one.
+    pub fn hear(&mut self, mesh: &Mesh, nodes: &Nodes) {
+        let now = mesh.inner.runtime.now();
+        self.0.extend(nodes.iter().filter(|_| !net_proto::planted!(WordForgotten)).map(|id| (*id, now)));
     }
 }
 
@@ -101,18 +110,31 @@ pub(super) fn is_untold(mesh: &Mesh, name: &str, dead: &[EntityId], id: EntityId
     counts && id != mesh.id() && !is_announced(mesh, name, id)
 }
 
-/// Asks nodes that are said to have opened the name. Those that have it open or keep a copy, and those that do not answer.
-pub(super) async fn check(mesh: &Mesh, name: &str, nodes: Nodes) -> (Nodes, Nodes) {
+/// What nodes say of themselves.
+#[derive(Default)]
+pub(super) struct Checked {
+    /// They have the log open or keep a copy,
+    pub open: Nodes,
+    /// and these of them do the latter.
+    pub holding: Nodes,
+    pub silent: Nodes,
+}
+
+/// Asks nodes that are said to have opened the name.
+pub(super) async fn check(mesh: &Mesh, name: &str, nodes: Nodes) -> Checked {
     let words = join_all(nodes.iter().map(|id| answer(mesh, name, *id, false))).await;
-    let (mut open, mut silent) = (Nodes::new(), Nodes::new());
+    let mut checked = Checked::default();
     for (id, word) in nodes.into_iter().zip(words) {
         match word {
-            Some(word) if word.takes_part && mesh.lets_host(id, name).await => _ = open.insert(id),
+            Some(word) if word.takes_part && mesh.lets_host(id, name).await => {
+                checked.open.insert(id);
+                checked.holding.extend(word.noted.contains(&id).then_some(id));
+            }
             Some(_) => {}
-            None => _ = silent.insert(id),
+            None => _ = checked.silent.insert(id),
         }
     }
-    (open, silent)
+    checked
 }
 
 /// Waits until a majority of the witnesses has answered both before and after the time that tags take; they note this
@@ -164,7 +186,7 @@ async fn ask(mesh: &Mesh, name: &str, dead: &[EntityId], founds: bool, round: Ro
             Nodes::from_iter(word.noted.into_iter().filter(|it| is_untold(mesh, name, dead, *it)));
         let is_rival = untold.remove(&id) && word.takes_part && !dead.contains(&id);
         untold.retain(|_| round == Round::Second);
-        let (mut open, silent) = check(mesh, name, untold).await;
+        let Checked { mut open, silent, .. } = check(mesh, name, untold).await;
         if is_rival && mesh.lets_host(id, name).await {
             open.insert(id);
         }

@@ -330,7 +330,7 @@ pub(super) fn untagged(crew: &mut Crew) -> Outcome {
 }
 
 /// The only copy is closed, and its node has no tag for that: they are all taken, or it has too many such copies. As a witness it says so
-/// itself, also behind the majority.
+/// itself, also behind the majority; and that counts while it restarts.
 pub(super) fn untold_copy(crew: &mut Crew) -> Outcome {
     let (id, has_many) = (crew.id(SPARE), crew.case([false, true]));
     let _channels = if has_many { None } else { Some(takes_all_tags(crew, SPARE)?) };
@@ -352,6 +352,10 @@ pub(super) fn untold_copy(crew: &mut Crew) -> Outcome {
     crew.holds("error: no tag tells of the copy", !has_tag)?;
     let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
     crew.wait("one: founders wait for a copy without a tag", 5 * WATCH, &calls)?;
+    let mesh = crew.mesh(SPARE)?;
+    crew.on(SPARE, "error: a node shuts down", async move { _ = mesh.shutdown().await })?;
+    crew.kills(SPARE);
+    crew.wait("one: and while its node restarts", 5 * WATCH, &calls)?;
     crew.open(&[SPARE])?;
     crew.have_opened(&VOTERS, &calls)?;
     crew.has_all(1)
