@@ -229,6 +229,8 @@ bugs! {
     DamageEndsSearch: "a new archive does without all that an old one has behind a damaged record",
     GapEndsSearch: "a new archive does without all that an old one has, unless that has the first record",
     WordForgotten: "founders stop waiting for a copy without a tag as soon as its node is shut down",
+    ArchiveOutrun: "a leader trims records that are still on their way to a member that keeps everything",
+    OpenedUnasked: "a copy believes a leader that has been replaced how far it had shown its records",
     AcksBehindAppends: "a member's answers to the leader wait behind its own appends",
     ReadsUnwatched: "a leader stays though its disk hangs in a read for a follower",
     TermsPileUp: "terms follow each other without end of which no disk says that they are committed",

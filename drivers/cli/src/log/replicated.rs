@@ -310,11 +310,12 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
         let (aside, lacks_snapshot) = (own.map(|own| own.aside), status.without_snapshot.contains(&node));
         let (is_sole_archive, is_unnoted) =
             (status.sole_archives.contains(&node), status.unnoted.contains(&node));
+        let gaps = own.map_or(&[][..], |own| &own.gaps);
         members.push(json!({
             "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
             "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
             "stall": stall.map(|why| why.to_string()), "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
-            "lacks_snapshot": lacks_snapshot, "sole_archive": is_sole_archive, "unnoted": is_unnoted,
+            "lacks_snapshot": lacks_snapshot, "sole_archive": is_sole_archive, "unnoted": is_unnoted, "gaps": gaps,
         }));
         let mut says = vec![match (lag, time, own) {
             (Some(0), Some(_), _) => "up to date".into(),
@@ -332,6 +333,7 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
         says.extend(lacks_snapshot.then(|| "lacks a snapshot".into()));
         says.extend(is_unnoted.then(|| "has yet to read or write its folder `snapshots`".into()));
         says.extend(is_sole_archive.then(|| "has records that no voter has".into()));
+        says.extend((!gaps.is_empty()).then(|| format!("has {}", several(gaps.len() as u64, "gap"))));
         says.extend(own.is_none().then(|| "does not answer".into()));
         // That nobody has a leader is said once.
         let stall = stall.filter(|why| *why != Stall::Leaderless || status.leader.is_some());

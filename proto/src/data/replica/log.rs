@@ -350,7 +350,7 @@ impl Replicated {
             status.without_snapshot = self.without_snapshot();
             [status.undeclared, status.unnoted] = self.unaware(replica);
             status.may_have_folds = self.trimming.snapshots.has_any() || !self.knows_folds(replica);
-            status.sole_archives = self.sole_archives(replica);
+            (status.sole_archives, status.gaps) = (self.sole_archives(replica), self.gaps());
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
             status.dissenters = self.dissenters();
@@ -372,10 +372,8 @@ impl Replicated {
         let applied = replica.kept.outline.at(self.disk.summary.applied);
         let is_in_term =
             applied.is_some_and(|place| place.term == replica.term()) || planted!(SubmittedEarly);
-        // After a crash the disk may not say how far readers had come. The first batch that fits at its end does.
-        let said = replica.leader().and_then(|node| self.others.get(&node)).map_or(0, |it| it.committed);
-        let shown = said.min(self.jam.opened_at).min(replica.last().position).max(1);
-        let is_told = replica.is_leader() || replica.matched >= shown || planted!(OpenedEarly);
+        let has_all = replica.matched > 0 && !self.may_have_shown_more(replica);
+        let is_told = replica.is_leader() || has_all || planted!(OpenedEarly);
         self.is_founded && is_in_term && is_told && replica.leader().is_some() && !self.owes_note(replica)
     }
 
@@ -640,7 +638,7 @@ impl Replicated {
             self.opening = Opening::Recover;
         }
         replica.commit(summary.applied, &mut self.out);
-        self.jam.opened_at = summary.end;
+        self.questions.shown = summary.end;
         replica.is_changed |= is_changed;
         replica.nonce = self.nonce();
         self.phase =
@@ -962,6 +960,7 @@ impl Replicated {
             moved |= self.compare_lineages(now) | self.trim(now) | self.mend(now);
             self.pull_in_jam(now);
             self.ask_for_dropped();
+            self.ask_what_it_showed(now);
             self.forward();
             self.answer_latest(now);
             self.report_lost(now);

@@ -71,6 +71,9 @@ pub struct Status {
     pub is_jammed: bool,
     /// Positions whose records its disk has lost, and for which somebody waits until another member has sent them.
     pub damaged: Vec<Range<u64>>,
+    /// If this copy keeps everything: the positions that it lacks for good between its records, as the others had trimmed them when it came
+    /// so far. The newest 256 ranges.
+    pub gaps: Vec<Range<u64>>,
     /// Nodes that keep another log under the same name; or other confirmed records, as a voter has forgotten some.
     pub strangers: Vec<EntityId>,
     /// Whether a stranger of the second kind has a leader, too, and at least as many voters; or several, while this copy is the only one.

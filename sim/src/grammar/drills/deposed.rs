@@ -3,7 +3,7 @@
 use net_sdk::log::WhenFull;
 use net_sdk::rt;
 
-use super::crew::{Crew, DESK, KEEP, LARGE, Outcome, PATIENCE, RECORDS, WATCH};
+use super::crew::{Crew, DESK, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
@@ -94,4 +94,51 @@ pub(super) fn term_lags(crew: &mut Crew) -> Outcome {
     let found = crew.does(DESK, "error: a member shows its status", async move { remote.status().await })?;
     crew.holds("covered: its disk says that the record is committed", found.committed > last)?;
     crew.equal("durable: the term in which a copy has learnt what is committed", found.term, term)
+}
+
+/// A learner has a record of which its disk does not say that it is committed, and reaches only the leader that wrote it. That has been
+/// replaced, and the learner has shown the record; or it leads on, and cannot commit.
+pub(super) fn reopened(crew: &mut Crew) -> Outcome {
+    let (is_replaced, patient) = (crew.case([true, false]), ms(30_000));
+    crew.does_without_relays()?;
+    let ids = VOTERS.map(|node| crew.id(node));
+    let first = crew.begin_to_open(&[1], &|log| log.voters(ids).silence(patient))?;
+    crew.open_as(&[2, 3], &|log| log.voters(ids))?;
+    crew.have_opened(&[1], &first)?;
+    crew.open_as(&[SPARE], &|log| log.learner())?;
+    crew.elects(1)?;
+    let last = crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    for node in [2, 3] {
+        if is_replaced {
+            crew.world.link(node, 1).config.cut = true;
+        } else {
+            crew.folder(node, RECORDS).stall();
+        }
+    }
+    let record = crew.record(Kind::Marked, 0);
+    let call = crew.begins_to_append(1, record.clone());
+    crew.world.run_for(ms(100))?;
+    crew.cuts(1, is_replaced);
+    crew.folder(SPARE, RECORDS).stall();
+    crew.world.run_for(WATCH)?;
+    let shown = crew.log(SPARE).last();
+    crew.equal("shown: what is committed", shown > last, is_replaced)?;
+    crew.kills(SPARE);
+    crew.folder(SPARE, RECORDS).go_on();
+    crew.world.run_for(ms(100))?;
+
+    crew.world.partition(&[SPARE], &[2, 3], true);
+    crew.world.partition(&[SPARE, DESK], &[1], false);
+    let opening = crew.begin_to_open(&[SPARE], &|log| log.learner())?;
+    if is_replaced {
+        crew.wait("kept: a copy does not open with less than it has shown", 2 * WATCH, &opening)?;
+        VOTERS.into_iter().for_each(|node| crew.cuts(node, false));
+    }
+    crew.have_opened(&[SPARE], &opening)?;
+    crew.equal("kept: a copy opens with all that it has shown", crew.log(SPARE).last(), shown)?;
+    VOTERS.into_iter().for_each(|node| crew.folder(node, RECORDS).go_on());
+    crew.cuts(SPARE, false);
+    let position = crew.succeeds("available: a record is confirmed", &call)?;
+    crew.confirms(Kind::Marked, record, position)
 }

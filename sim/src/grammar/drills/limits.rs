@@ -130,6 +130,26 @@ pub(super) fn far(crew: &mut Crew) -> Outcome {
     joins(crew, first, ms(36_000))
 }
 
+/// The two voters that trim are much nearer to each other than to the one that keeps everything. Nothing fails, but it may be cut off.
+pub(super) fn further(crew: &mut Crew) -> Outcome {
+    let is_cut = crew.case([false, true]);
+    with_archive(crew)?;
+    let first = crew.appends(3, Kind::Plain, 0)?;
+    (DESK..3).for_each(|node| crew.world.set_links(node, 3, &LinkConfig::delay(ms(50))));
+    crew.cuts(3, is_cut);
+    crew.world.run_for(WATCH)?;
+    (0..40).try_for_each(|_| crew.appends(1, Kind::Plain, 256 << 10).map(drop))?;
+    crew.cuts(3, false);
+    crew.latest(3)?;
+    let gaps = crew.status(3)?.gaps;
+    crew.equal("kept: an archive has a gap only if it was away, and says so", gaps.len(), is_cut.into())?;
+    for position in Vec::from_iter(crew.records.range(first..).map(|(position, _)| *position)) {
+        let (is_there, is_due) = (crew.finds(3, position)?, !gaps.iter().any(|it| it.contains(&position)));
+        crew.equal("kept: it has all other records", is_there, is_due)?;
+    }
+    Ok(())
+}
+
 /// A voter that the majority needs appends what its link takes in 24 s, in one piece or in many.
 pub(super) fn burst(crew: &mut Crew) -> Outcome {
     let count = crew.case([3, 48]);

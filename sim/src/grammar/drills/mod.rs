@@ -482,6 +482,8 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("founders and learners meet nodes that talk to nobody", founding::mixes),
     ("the only archive has begun late when a new one comes", damage::late_archive),
     ("a voter behind a slow link appends much at once", limits::burst),
+    ("a majority that trims outruns an archive", limits::further),
+    ("a copy opens under a leader that has been replaced", deposed::reopened),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

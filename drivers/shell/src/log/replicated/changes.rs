@@ -18,6 +18,7 @@ pub(super) struct Changes {
     unsure: u64,
     aside: Option<u64>,
     damaged: Option<Range<u64>>,
+    gap: Option<Range<u64>>,
     /// With its term.
     leader: Option<(EntityId, u64)>,
 }
@@ -52,6 +53,7 @@ impl Changes {
             aside: (now.is_current && mem::replace(&mut warned.aside, now.aside) < now.aside)
                 .then_some(now.aside),
             damaged: now.damaged.first().filter(|it| before.damaged.is_empty() && warned.is_new(it)).cloned(),
+            gap: now.gaps.last().filter(|it| before.log.is_some() && before.gaps.last() != Some(it)).cloned(),
             leader: now.leader.filter(|_| !is_same_lead).map(|leader| (leader, now.term)),
         }
     }
@@ -71,6 +73,9 @@ impl Changes {
         }
         if let Some(positions) = self.damaged {
             tracing::warn!(%log, ?positions, "records are damaged, and are taken from other members");
+        }
+        if let Some(positions) = self.gap {
+            tracing::warn!(%log, ?positions, "this copy keeps everything, but lacks records for good that the others have trimmed: let those keep more");
         }
         if let Some((leader, term)) = self.leader {
             tracing::info!(%log, %leader, term, "a replicated log has a leader");

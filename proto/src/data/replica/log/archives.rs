@@ -50,6 +50,13 @@ impl Replicated {
         self.extents_away.retain(|node, _| replica.members().voters().any(|voter| voter.node == *node));
     }
 
+    /// See [`Status::gaps`](crate::replica::Status::gaps).
+    pub(super) fn gaps(&self) -> Vec<Range<u64>> {
+        let ends = self.disk.earlier().skip(1).map(|it| it.start).chain([self.gone() + 1]);
+        let gaps = self.disk.earlier().zip(ends).map(|(before, end)| before.end..end);
+        gaps.filter(|it| self.disk.keeps_all && !it.is_empty()).collect()
+    }
+
     /// See [`Status::sole_archives`](crate::replica::Status::sole_archives).
     pub(super) fn sole_archives(&self, replica: &Replica) -> Vec<EntityId> {
         let said = |node: &EntityId| match self.others.get(node) {

@@ -13,8 +13,6 @@ use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Jam {
-    /// Where the records ended when the copy was opened. Readers may have seen them all, though its disk does not say so.
-    pub opened_at: u64,
     search: Option<Search>,
 }
 
@@ -48,12 +46,6 @@ impl Replicated {
         self.is_jammed(replica) || is_full && self.trimming.may_offer()
     }
 
-    /// Whether readers find all that they did before the copy was opened. What has been replaced since, they have never seen.
-    fn has_all_it_showed(&self, replica: &Replica) -> bool {
-        !self.mending.is_renewed
-            && self.disk.summary.applied >= self.jam.opened_at.min(replica.last().position)
-    }
-
     /// If this copy is full and has no leader: who has a snapshot that it would take, if it knew that its own records are committed.
     /// After a restart its disk does not say that of the last ones. The same if it leads full voters: they take only its snapshots.
     fn holders_ahead(&self, replica: &Replica) -> Vec<EntityId> {
@@ -78,7 +70,8 @@ impl Replicated {
     pub(super) fn pull_in_jam(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let holders = self.holders_ahead(replica);
-        let has_enough = self.has_all_it_showed(replica) && !self.trimming.has_open();
+        let has_all = !self.mending.is_renewed && !self.may_have_shown_more(replica);
+        let has_enough = has_all && !self.trimming.has_open();
         let lacks = !replica.hears_leader() && !has_enough && self.is_jammed(replica);
         if holders.is_empty() && !lacks && !self.may_know_less(replica) {
             self.jam.search = None;

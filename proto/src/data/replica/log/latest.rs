@@ -1,7 +1,13 @@
 //! Who asks for the latest is answered when this copy shows all that was committed before. One [read](super::Replica::read) is under way at a
 //! time; all who ask meanwhile share the next one.
+//!
+//! The copy asks for itself, too. After a crash its disk may not say how far readers had come, and its leader may have been replaced by one
+//! that has committed more.
+
+use core::mem::replace;
 
 use super::{Phase, Replicated, Told};
+use crate::replica::Replica;
 use crate::time::Instant;
 
 /// Numbers of questions: the newest one, the one that is being read for, and the last one that was answered.
@@ -10,6 +16,10 @@ pub(super) struct Questions {
     newest: u64,
     read: u64,
     told: u64,
+    /// Readers may have come so far before the copy was opened,
+    pub shown: u64,
+    /// and it has asked whether they have.
+    has_asked: bool,
 }
 
 impl Replicated {
@@ -18,6 +28,27 @@ impl Replicated {
     pub fn ask_latest(&mut self, now: Instant, number: u64) {
         self.questions.newest = number;
         self.settle(now);
+    }
+
+    /// Whether readers may not find all that they did before the copy was opened. What has been replaced since, they have never seen.
+    pub(super) fn may_have_shown_more(&self, replica: &Replica) -> bool {
+        self.disk.summary.applied < self.questions.shown.min(replica.last().position)
+    }
+
+    /// Most often the leader says at once that those records are committed. But in a log that stands it may never do so.
+    pub(super) fn ask_what_it_showed(&mut self, now: Instant) {
+        let nonce = self.nonce();
+        let (Phase::Keeping(replica, _), questions) = (&mut self.phase, &mut self.questions) else { return };
+        let shown = questions.shown.min(replica.last().position);
+        questions.shown = shown.min(replica.read_index().unwrap_or(u64::MAX));
+        if replica.is_leader() || replica.committed >= questions.shown || replica.matched < questions.shown {
+            return;
+        }
+        if planted!(OpenedUnasked) {
+            questions.shown = replica.committed;
+        } else if !replace(&mut questions.has_asked, true) && questions.read == 0 {
+            replica.read(now, nonce, &mut self.out);
+        }
     }
 
     pub(super) fn answer_latest(&mut self, now: Instant) {
@@ -30,8 +61,8 @@ impl Replicated {
             };
             if has_all {
                 replica.end_read();
-                questions.told = questions.read;
-                self.told.push_back(Told::Latest(questions.told));
+                let is_asked = replace(&mut questions.told, questions.read) < questions.read;
+                self.told.extend(is_asked.then_some(Told::Latest(questions.told)));
             }
             if questions.told < questions.read || questions.newest == questions.read {
                 return;

@@ -120,6 +120,13 @@ enum Lent {
     RecordsBehind(u64),
 }
 
+/// Whether a node takes records and snapshots now. One that waits for a place gets none.
+fn can_fetch(replica: &Replica, node: &EntityId, other: &Other) -> bool {
+    let Members { list, aim, .. } = replica.members();
+    let is_member = list.iter().any(|it| it.node == *node) || aim.iter().any(|(it, _)| it == node);
+    is_member && replica.hears(node) && other.room == Room::Enough
+}
+
 impl Replicated {
     /// The same copy, which does this when its disk is full.
     #[must_use]
@@ -318,6 +325,7 @@ impl Replicated {
         self.trimming.snapshots.keep_away(|node| replica.members().list.iter().any(|it| it.node == *node));
         let lent = self.lend(now);
         let unneeded = if let Lent::RecordsBehind(had) = lent { unneeded.min(had) } else { unneeded };
+        let unneeded = unneeded.min(self.had_by_archives().unwrap_or(u64::MAX));
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
         self.trimming.snapshots.has_records(self.last_missed(), self.disk.summary.applied);
@@ -478,7 +486,7 @@ impl Replicated {
     /// else two copies could wait for each other.
     fn lend(&mut self, now: Instant) -> Lent {
         let Phase::Keeping(replica, _) = &self.phase else { return Lent::Nothing };
-        let gone = self.gone();
+        let (gone, has_room) = (self.gone(), self.has_room_to_lend(replica));
         let (files, trimming) = (&self.disk.files, &mut self.trimming);
         let has_caught_up = |matched: u64| {
             matched >= replica.kept.outline.base.position
@@ -486,17 +494,11 @@ impl Replicated {
         };
         // Behind which position those members need the records.
         let (mut needed, mut is_renewed) = (None::<u64>, false);
-        let can_fetch = |node: &EntityId, room: Room| {
-            // One that waits for a place gets no records, and so takes no snapshot of them.
-            let Members { list, aim, .. } = replica.members();
-            let is_member = list.iter().any(|it| it.node == *node) || aim.iter().any(|(it, _)| it == node);
-            is_member && replica.hears(node) && room == Room::Enough
-        };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up)
                 || other.feed.awaits_hole()
                 || planted!(LendsForEver);
-            if other.feed.is_behind && replica.is_leader() && can_fetch(node, other.room) {
+            if other.feed.is_behind && replica.is_leader() && can_fetch(replica, node, other) {
                 let had = replica.lead.matched(node).unwrap_or(0).max(gone);
                 needed = Some(had.min(needed.unwrap_or(u64::MAX)));
                 is_renewed |= other.gets_on;
@@ -505,15 +507,10 @@ impl Replicated {
         let waiting = trimming.misses.waiting(&trimming.snapshots);
         let mut is_missed = false;
         for (node, other) in &mut self.others {
-            let is_awaited = waiting.contains(node) && can_fetch(node, other.room);
+            let is_awaited = waiting.contains(node) && can_fetch(replica, node, other);
             is_renewed |= core::mem::take(&mut other.gets_on) && is_awaited;
             is_missed |= is_awaited;
         }
-        let is_full = |node: &EntityId| {
-            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room.is_full())
-        };
-        // It may have to trim before anything can be committed, and that takes newer snapshots.
-        let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
         let pause = Duration::from_secs(trimming.misses.seconds_to_rest());
         let applied = self.disk.summary.applied;
         let since = trimming.rests.filter(|(last, ..)| *last == applied).map_or(now, |(_, since, _)| since);
@@ -521,7 +518,6 @@ impl Replicated {
         // One that is too slow must not fill this disk.
         let most = trimming.most();
         let has_snapshot = trimming.snapshots.own().into_iter().flatten().any(|it| it.covers() > 0);
-        let has_room = !self.disk.is_full() && !self.disk.reserve.is_short() && !is_voter_full;
         let can_keep = |from: u64| has_room && files.bytes_behind(from) <= most;
         // The records for a fold that nobody computes stay in any case.
         let can_lend = || trimming.snapshots.oldest_to_replace(&trimming.open).map_or(has_room, can_keep);
@@ -535,6 +531,30 @@ impl Replicated {
             Some(had) if !has_snapshot && can_keep(had) => Lent::RecordsBehind(had),
             _ => Lent::Nothing,
         }
+    }
+
+    /// A full voter may have to trim before anything can be committed, and that takes newer snapshots.
+    fn has_room_to_lend(&self, replica: &Replica) -> bool {
+        let is_full = |node: &EntityId| {
+            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room.is_full())
+        };
+        !self.disk.is_full()
+            && !self.disk.reserve.is_short()
+            && !replica.members().voters().any(|voter| is_full(&voter.node))
+    }
+
+    /// If it leads and trims: the position behind which it keeps the records for members that keep everything. A majority commits without
+    /// one that is a little further away, and that would have a gap for good. One that is too slow must not fill this disk.
+    fn had_by_archives(&self) -> Option<u64> {
+        let Phase::Keeping(replica, _) = &self.phase else { return None };
+        if !replica.is_leader() || !self.trimming.trims() || planted!(ArchiveOutrun) {
+            return None;
+        }
+        let archives = self.others.iter().filter(|(_, other)| !other.extent.0.is_empty());
+        let archives = archives.filter(|(node, other)| can_fetch(replica, node, other));
+        let had = archives.map(|(node, _)| replica.lead.matched(node).unwrap_or(0).max(self.gone()));
+        let had = had.filter(|had| self.disk.files.bytes_behind(*had) <= self.trimming.most()).min();
+        had.filter(|_| self.has_room_to_lend(replica))
     }
 
     /// Renews the leases of those who hold their snapshots back for this copy. It does not know who does.
