@@ -124,11 +124,12 @@ fn part_of(op: StoreOp, luck: u64) -> Option<StoreOp> {
     }
 }
 
-/// What was synced of each file just before another one was made.
+/// What was synced of each file just before one was made, or a task removed one.
 #[derive(Debug)]
 pub(crate) struct Image {
     pub files: BTreeMap<String, Shared>,
-    pub new: String,
+    /// That one. It is among the files only if it was removed.
+    pub name: String,
 }
 
 impl Medium {
@@ -146,11 +147,11 @@ impl Medium {
         draw(self.seed, Domain::Disk, mix(self.key) ^ what as u64, number)
     }
 
-    /// A file is about to be opened.
-    fn take_image(&mut self, new: &str) {
-        if let Some(images) = self.images.as_mut().filter(|_| !self.files.contains_key(new)) {
+    /// A file is about to be opened, or removed.
+    fn take_image(&mut self, name: &str, is_removed: bool) {
+        if let Some(images) = self.images.as_mut().filter(|_| self.files.contains_key(name) == is_removed) {
             let files = self.files.iter().map(|(name, inode)| (name.clone(), inode.medium.clone())).collect();
-            images.push(Image { files, new: new.into() });
+            images.push(Image { files, name: name.into() });
         }
     }
 
@@ -574,7 +575,7 @@ impl Holder {
                         return Err(StoreError::Locked);
                     }
                 }
-                medium.take_image(&file);
+                medium.take_image(&file, false);
                 let len = medium.files.entry(file.clone()).or_default().view.len() as u64;
                 self.open.insert(file);
                 Ok(Stored::Opened { len })
@@ -775,10 +776,12 @@ impl Storage for DiskStorage {
         {
             return Poll::Pending;
         }
-        match self.waiting.pop_front() {
-            Some((_, ticket, op)) => Poll::Ready((ticket, self.holder.run(op))),
-            None => Poll::Pending,
+        let Some((_, ticket, op)) = self.waiting.pop_front() else { return Poll::Pending };
+        // Not in the holder: with one of those a test takes away files that are needed.
+        if let StoreOp::Remove { file } = &op {
+            self.holder.disk.medium().take_image(file, true);
         }
+        Poll::Ready((ticket, self.holder.run(op)))
     }
 }
 

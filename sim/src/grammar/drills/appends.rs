@@ -1,11 +1,16 @@
 //! The limits of what a member takes.
 
+use net_proto::rpc::Ran;
 use net_sdk::log::{Entry, LogError, Refused, Start};
 use net_sdk::{CallError, rt};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, MINUTE, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
 use crate::grammar::work::ms;
+use crate::sometimes;
+
+/// Else [`doubted_call`] misses its moment.
+pub(super) const UNSURE: &str = "a caller is told that its member has missed its record";
 
 /// By no way does it get into the log.
 pub(super) fn refused(crew: &mut Crew) -> Outcome {
@@ -218,4 +223,40 @@ pub(super) fn flushed_between(crew: &mut Crew) -> Outcome {
         crew.equal("flushed: a receipt for no records says what those before it do", &all, &due)?;
     }
     crew.equal("told: some are in doubt", due, Some(LogError::Unsure))
+}
+
+/// Its member has passed the record on, and then misses it. Whoever heard that nothing was done would append it again.
+pub(super) fn doubted_call(crew: &mut Crew) -> Outcome {
+    crew.does_without_relays()?;
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    let (before, remote, records) = (crew.latest(3)?, crew.remote(3)?, [Kind::Marked.record(0)]);
+    let call = if crew.case(["without a name", "with one"]) == "with one" {
+        let name = remote.append_name();
+        remote.append_once(crew.does(DESK, "available: a name", name.into_future())?, &records)
+    } else {
+        remote.append_all(&records)
+    };
+    [1, 2].into_iter().for_each(|node| crew.world.link(node, 3).config.cut = true);
+    let call = crew.has_begun(DESK, call.within(4 * MINUTE).into_future())?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.world.partition(&[3], &[1, 2], true);
+    let position = crew.latest(1)?;
+    crew.holds("available: the leader has got the record", position > before)?;
+    (0..2).try_for_each(|_| crew.trim(&[1, 2]))?;
+    // Else their lanes would still bring it.
+    [1, 2].into_iter().for_each(|node| crew.kills(node));
+    crew.world.partition(&[3], &[1, 2], true);
+    crew.open(&[1, 2])?;
+    let last = crew.latest(1)?;
+    crew.world.partition(&[3], &[1, 2], false);
+    match crew.ends("told: a call ends whose record is in doubt", &call)?.map_err(|why| why.ran()) {
+        Err(Ran::Maybe) => {
+            let unsure = crew.status(3)?.unsure;
+            sometimes!(UNSURE, unsure > 0);
+        }
+        said => crew.equal("once: a record in doubt is not appended again", said, Ok(position))?,
+    }
+    let latest = crew.latest(3)?;
+    crew.equal("once: nothing is new", latest, last)
 }

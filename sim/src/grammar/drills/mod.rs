@@ -484,6 +484,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a voter behind a slow link appends much at once", limits::burst),
     ("a majority that trims outruns an archive", limits::further),
     ("a copy opens under a leader that has been replaced", deposed::reopened),
+    ("a caller waits at a member that misses its record", appends::doubted_call),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -505,6 +506,7 @@ pub(super) fn required() -> impl Iterator<Item = &'static str> {
         founding::ONLY_NOTED,
         latest::OLD_ECHO,
         again::REOPENED,
+        appends::UNSURE,
     ])
 }
 

@@ -56,6 +56,7 @@ pub(super) const WITHDRAWN: &str = "a member whose disk hangs serves nobody";
 pub(super) const BARRED: &str = "a member is refused by a voter that is away";
 pub(super) const INHERITED: &str = "states have records that all voters have lost";
 pub(super) const IMAGINED: &str = "a copy is opened as a loss of power would have left it";
+pub(super) const SHORTENED: &str = "a copy is opened without a file that it removes";
 pub(super) const UNDECIDED: &str = "nodes have waited for one that may have founded a log";
 pub(super) const LOST: &str = "a copy is lost";
 

@@ -1,5 +1,5 @@
-//! Losses of power that have not happened. A file is empty for less than a millisecond, and few crashes hit that; so the real machine
-//! opens what each of them would have left, beside the run.
+//! Losses of power that have not happened. A file is empty for less than a millisecond, the next commit follows a removal as soon, and few
+//! crashes hit that; so the real machine opens what each of them would have left, beside the run.
 
 use net_proto::identity::EntityId;
 use net_proto::log::Sizes;
@@ -7,7 +7,7 @@ use net_proto::replica::{Opening, Replicated, Voters};
 use net_proto::time::Instant;
 
 use super::disks::is_copy;
-use super::marks::IMAGINED;
+use super::marks::{IMAGINED, SHORTENED};
 use crate::disk::{Disk, Image, Shared};
 use crate::fleet::identity;
 use crate::grammar::work::{Verdict, ms};
@@ -34,7 +34,7 @@ fn open<'a>(
 
 /// Whether a copy knows as much with a new file of records, which is still empty, as it did without. And whether the records that this replaces
 /// are given up already: else they would come back if it were lost.
-fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
+fn remembers(me: EntityId, Image { files, name: new }: &Image) -> Verdict {
     let Some(Ok((term, committed, end))) = new.starts_with('0').then(|| open(me, files.iter())) else {
         return Ok(());
     };
@@ -55,6 +55,21 @@ fn remembers(me: EntityId, Image { files, new }: &Image) -> Verdict {
     ))
 }
 
+/// Whether a copy knows as much without its oldest file of records, which it removes, as it did with that.
+fn does_without(me: EntityId, Image { files, name: old }: &Image) -> Verdict {
+    let is_oldest = files.keys().find(|name| name.starts_with('0')) == Some(old);
+    let Some(Ok((term, committed, end))) = is_oldest.then(|| open(me, files.iter())) else { return Ok(()) };
+    sometimes!(SHORTENED, term > 0);
+    let then = match open(me, files.iter().filter(|(name, _)| *name != old)) {
+        Ok(now) if now.0 >= term && now.1 >= committed && now.2 >= end => return Ok(()),
+        Ok(now) => format!("has term {}, {} committed and records up to {}", now.0, now.1, now.2),
+        Err(why) => format!("does not open: {why}"),
+    };
+    Err(format!(
+        "outage: its disk has term {term}, {committed} committed and records up to {end}; if the power fails as {old} is removed, it {then}"
+    ))
+}
+
 /// From now on fails the run if a copy of any log does not. Only on a sound disk: another one may have a commit whose sync has
 /// failed, and a new file is to hide that.
 pub(in crate::grammar) fn guard(world: &mut World, is_sound: impl Fn(u32, &Disk) -> bool + 'static) {
@@ -62,7 +77,10 @@ pub(in crate::grammar) fn guard(world: &mut World, is_sound: impl Fn(u32, &Disk)
     for node in 0..world.len() as u32 {
         for disk in disks.of(node, is_copy) {
             let images = disk.images().into_iter().filter(|_| is_sound(node, &disk));
-            let mut verdicts = images.map(|image| remembers(identity(seed, node).id(), &image));
+            let mut verdicts = images.map(|image| {
+                let rule = if image.files.contains_key(&image.name) { does_without } else { remembers };
+                rule(identity(seed, node).id(), &image)
+            });
             if let Some(what) = verdicts.find_map(Result::err) {
                 world.fail(Some(node), what);
             }
