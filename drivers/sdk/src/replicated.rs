@@ -501,11 +501,10 @@ async fn tend(
                     // No tag tells that a rival has closed the log, and a node looks for a closed copy only when it is asked.
                     _ if !asked.is_empty() => {
                         pause(&mesh, AGAIN).await;
-                        let founding::Checked { open, holding, silent } =
-                            founding::check(&mesh, &name, asked).await;
-                        rivals.retain(|id| open.contains(id) || silent.contains(id));
-                        holders.hear(&mesh, &holding);
-                        rivals.extend(holding);
+                        let checked = founding::check(&mesh, &name, asked).await;
+                        rivals.retain(|id| checked.open.contains(id) || checked.silent.contains(id));
+                        holders.hear(&mesh, &checked, &rivals);
+                        rivals.extend(checked.holding);
                     }
                     // Nothing tells it of a new peer.
                     _ if seeks => pause(&mesh, AGAIN).await,

@@ -94,10 +94,13 @@ impl Holders {
         self.0.keys().filter(|id| !has_copy(id)).copied().collect()
     }
 
-    /// These have just said that they have one.
-    pub fn hear(&mut self, mesh: &Mesh, nodes: &Nodes) {
+    /// Takes what nodes have just said. The word of one that is among the `rivals` lasts while it is away, as its tag would: when it starts
+    /// again it can be called before it knows its copies.
+    pub fn hear(&mut self, mesh: &Mesh, checked: &Checked, rivals: &Nodes) {
         let now = mesh.inner.runtime.now();
-        self.0.extend(nodes.iter().filter(|_| !net_proto::planted!(WordForgotten)).map(|id| (*id, now)));
+        let away = Vec::from_iter(checked.silent.intersection(rivals).filter(|id| self.0.contains_key(id)));
+        let all = checked.holding.iter().chain(away).filter(|_| !net_proto::planted!(WordForgotten));
+        self.0.extend(all.map(|id| (*id, now)));
     }
 }
 

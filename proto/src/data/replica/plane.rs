@@ -31,8 +31,10 @@ pub const KIND: u8 = 5;
 const VERSION: u8 = 14;
 /// The first bytes of the head of a [second lane](super::line); the number of its link follows.
 const SECOND: [u8; 2] = [VERSION, 0];
-/// Most of those that a node opens to another one. Its 1,024 places there are for the first lanes of logs, and for other planes.
+/// Most of those that a node opens to another one,
 const MAX_SECOND: usize = 128;
+/// and none if logs have so many lanes there: the rest of its 1,024 places is for other planes.
+const CROWD: usize = 896;
 /// Twice the share of the link that other lanes have.
 const PRIORITY: u8 = 32;
 /// Events and calls that wait for this very log may hold all of the node's pool.
@@ -479,7 +481,8 @@ impl ReplicaPlane {
 
     /// A node wants a second lane for its link with this number.
     fn open_second(&mut self, fx: &mut dyn Effects, key: Key, link: u64) {
-        let has_place = self.lines_to(key.0).filter(|(_, line)| line.has_granted()).count() < MAX_SECOND;
+        let granted = self.lines_to(key.0).filter(|(_, line)| line.has_granted()).count();
+        let has_place = granted < MAX_SECOND && granted + self.lines_to(key.0).count() < CROWD;
         let (head, peer) = ([&SECOND[..], &link.to_le_bytes()].concat(), self.peers.get(&key.0));
         let second = peer.filter(|_| has_place).and_then(|peer| open(fx, *peer, &head, PRIORITY / 2));
         self.lines.get_mut(&key).into_iter().for_each(|line| line.grant(second));

@@ -71,8 +71,8 @@ pub struct Status {
     pub is_jammed: bool,
     /// Positions whose records its disk has lost, and for which somebody waits until another member has sent them.
     pub damaged: Vec<Range<u64>>,
-    /// If this copy keeps everything: the positions that it lacks for good between its records, as the others had trimmed them when it came
-    /// so far. The newest 256 ranges.
+    /// If this copy keeps everything: the positions that it lacks for good, as the others had trimmed them when it came so far. Those before
+    /// its first record are among them, and it keeps records back to the 256th gap.
     pub gaps: Vec<Range<u64>>,
     /// Nodes that keep another log under the same name; or other confirmed records, as a voter has forgotten some.
     pub strangers: Vec<EntityId>,

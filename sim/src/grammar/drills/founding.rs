@@ -352,6 +352,13 @@ pub(super) fn untold_copy(crew: &mut Crew) -> Outcome {
     crew.holds("error: no tag tells of the copy", !has_tag)?;
     let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
     crew.wait("one: founders wait for a copy without a tag", 5 * WATCH, &calls)?;
+    if has_many {
+        crew.kills(SPARE);
+        crew.wait("one: and while its node is away", 2 * MINUTE, &calls)?;
+        crew.world.disk(SPARE, "node/net-logs/0").delay_next(WATCH);
+        crew.mesh(SPARE)?;
+        crew.wait("one: and while that lists its copies", 2 * WATCH, &calls)?;
+    }
     let mesh = crew.mesh(SPARE)?;
     crew.on(SPARE, "error: a node shuts down", async move { _ = mesh.shutdown().await })?;
     crew.kills(SPARE);

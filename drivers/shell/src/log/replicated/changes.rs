@@ -30,6 +30,8 @@ pub(super) struct Warned {
     aside: u64,
     /// The last [`RANGES`] that were found damaged: each reader that comes by finds them again.
     damaged: VecDeque<Range<u64>>,
+    /// The copy has been current, or was opened with records. A new one of a log that trims is expected to miss some.
+    has_joined: bool,
 }
 
 impl Warned {
@@ -46,6 +48,8 @@ impl Warned {
 impl Changes {
     pub fn between(before: &Status, now: &Status, warned: &mut Warned) -> Self {
         let (stall, is_same_lead) = (now.stall(), (now.leader, now.term) == (before.leader, before.term));
+        let gap = now.gaps.last().filter(|it| warned.has_joined && before.gaps.last() != Some(it)).cloned();
+        warned.has_joined |= now.is_current || before.log.is_none() && now.committed > 0;
         Self {
             is_full: stall == Some(Stall::Full) && !before.is_full,
             hangs: stall == Some(Stall::Hanging) && !before.is_hanging,
@@ -53,7 +57,7 @@ impl Changes {
             aside: (now.is_current && mem::replace(&mut warned.aside, now.aside) < now.aside)
                 .then_some(now.aside),
             damaged: now.damaged.first().filter(|it| before.damaged.is_empty() && warned.is_new(it)).cloned(),
-            gap: now.gaps.last().filter(|it| before.log.is_some() && before.gaps.last() != Some(it)).cloned(),
+            gap,
             leader: now.leader.filter(|_| !is_same_lead).map(|leader| (leader, now.term)),
         }
     }

@@ -14,6 +14,10 @@ use crate::replica::message::Message;
 pub(super) struct Extent(pub Vec<Range<u64>>);
 
 impl Extent {
+    pub const fn is_of_archive(&self) -> bool {
+        !self.0.is_empty()
+    }
+
     /// Whether it has a position that none of these ranges has.
     fn exceeds<'a>(&self, others: &(impl Iterator<Item = &'a Range<u64>> + Clone)) -> bool {
         let next = |at: &u64| others.clone().find(|range| range.contains(at)).map(|range| range.end);
@@ -38,7 +42,7 @@ impl Replicated {
     }
 
     pub(super) fn say_extent(&mut self, to: EntityId) {
-        if !self.extent.0.is_empty() {
+        if self.extent.is_of_archive() {
             self.send(to, &Message::Archive(self.extent.0.clone()));
         }
     }
@@ -52,9 +56,11 @@ impl Replicated {
 
     /// See [`Status::gaps`](crate::replica::Status::gaps).
     pub(super) fn gaps(&self) -> Vec<Range<u64>> {
-        let ends = self.disk.earlier().skip(1).map(|it| it.start).chain([self.gone() + 1]);
-        let gaps = self.disk.earlier().zip(ends).map(|(before, end)| before.end..end);
-        gaps.filter(|it| self.disk.keeps_all && !it.is_empty()).collect()
+        let starts = [1].into_iter().chain(self.disk.earlier().map(|it| it.end));
+        let ends = self.disk.earlier().map(|it| it.start).chain([self.gone() + 1]);
+        let is_missed = |it: &Range<u64>| !it.is_empty() && self.disk.visible_at(it.end - 1) >= it.start;
+        let gaps = starts.zip(ends).map(|(start, end)| start..end);
+        gaps.filter(|it| self.disk.keeps_all && is_missed(it)).collect()
     }
 
     /// See [`Status::sole_archives`](crate::replica::Status::sole_archives).

@@ -56,7 +56,7 @@ struct Missing {
     is_damage: bool,
     /// Where the term of the first one ends, or a later one that stands in for it.
     term_ends: Option<Place>,
-    /// The last one that a member has trimmed, of the member that has the most.
+    /// The last one that an archive does without, of the archive that has the most.
     trimmed: Option<Place>,
 }
 
@@ -323,7 +323,9 @@ impl Replicated {
                 base.search.pass(node, Lack::ForGood);
             }
             Answer::Trimmed(last) => {
-                let (through, trimmed) = (last.position, Some(last).filter(|it| it.term > 0));
+                // One that trims would remove the next ones while they are fetched.
+                let is_archive = self.others.get(&node).is_some_and(|it| it.extent.is_of_archive());
+                let (through, trimmed) = (last.position, Some(last).filter(|it| it.term > 0 && is_archive));
                 base.missing.narrow(Missing { from, through, is_damage: false, term_ends: None, trimmed });
                 self.archive.take_if(|(archive, _)| *archive == node);
                 base.search.pass(node, Lack::ForGood);

@@ -550,8 +550,12 @@ impl Replicated {
         if !replica.is_leader() || !self.trimming.trims() || planted!(ArchiveOutrun) {
             return None;
         }
-        let archives = self.others.iter().filter(|(_, other)| !other.extent.0.is_empty());
-        let archives = archives.filter(|(node, other)| can_fetch(replica, node, other));
+        // Nothing would end the wait for one that stands still, and other logs may need the room. Behind a BASE it is [lent](Self::lend) to.
+        let gets_on = |Other { standing, feed, .. }: &Other| {
+            !standing.hangs && !feed.is_behind && feed.starved_in(replica.term()).is_none()
+        };
+        let archives = self.others.iter().filter(|(_, other)| other.extent.is_of_archive());
+        let archives = archives.filter(|(node, other)| gets_on(other) && can_fetch(replica, node, other));
         let had = archives.map(|(node, _)| replica.lead.matched(node).unwrap_or(0).max(self.gone()));
         let had = had.filter(|had| self.disk.files.bytes_behind(*had) <= self.trimming.most()).min();
         had.filter(|_| self.has_room_to_lend(replica))
