@@ -605,7 +605,7 @@ impl Log {
             latest: 0,
             last: 0,
             aside: Vec::new(),
-            warned: changes::Warned::default(),
+            warned: changes::Warned::new(&copy.status()),
             offers: Offers::new(),
             saved: None,
             lends: false,

@@ -272,12 +272,12 @@ impl Disk {
     }
 
     /// If it has removed a file that no mark speaks of, it notes all that are due: a commit for each one of a backlog would take the room
-    /// of the newest records.
-    pub fn note_removed(&mut self) {
+    /// of the newest records. Whether it did.
+    pub fn note_removed(&mut self) -> bool {
         let noted = self.marked_position(REMOVED).unwrap_or(0).max(self.summary.gone);
-        if noted < self.files.oldest() - 1 {
+        noted < self.files.oldest() - 1 && {
             let due = if planted!(EachFileNoted) { self.files.oldest() } else { self.files.oldest_to_stay() };
-            _ = self.files.mark(REMOVED, &(due - 1).to_le_bytes());
+            self.files.mark(REMOVED, &(due - 1).to_le_bytes())
         }
     }
 

@@ -550,14 +550,19 @@ impl Replica {
     /// Writes what must not be forgotten, if that changed.
     fn keep(&mut self, now: Instant, out: &mut Vec<Out>) {
         if self.is_changed {
-            let after = self.last().position;
-            self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept: None }, out);
+            self.write_kept(now, out);
         }
+    }
+
+    /// Writes that in any case. No answer waits for it unless it has changed.
+    fn write_kept(&mut self, now: Instant, out: &mut Vec<Out>) {
+        let (after, kept) = (self.last().position, Some(self.kept.clone()));
+        self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept }, out);
     }
 
     fn write(&mut self, now: Instant, write: Write, out: &mut Vec<Out>) {
         let is_kept = mem::take(&mut self.is_changed);
-        let kept = is_kept.then(|| self.kept.clone());
+        let kept = write.kept.or_else(|| is_kept.then(|| self.kept.clone()));
         self.writes.push_back(Writing { end: self.last().position, since: now, is_kept });
         out.push(Out::Write(Write { kept, ..write }));
     }

@@ -35,6 +35,11 @@ pub(super) struct Warned {
 }
 
 impl Warned {
+    /// Of a copy that has just been opened with this status.
+    pub fn new(status: &Status) -> Self {
+        Self { has_joined: status.committed > 0, ..Self::default() }
+    }
+
     fn is_new(&mut self, damaged: &Range<u64>) -> bool {
         if self.damaged.contains(damaged) {
             return false;
@@ -49,7 +54,7 @@ impl Changes {
     pub fn between(before: &Status, now: &Status, warned: &mut Warned) -> Self {
         let (stall, is_same_lead) = (now.stall(), (now.leader, now.term) == (before.leader, before.term));
         let gap = now.gaps.last().filter(|it| warned.has_joined && before.gaps.last() != Some(it)).cloned();
-        warned.has_joined |= now.is_current || before.log.is_none() && now.committed > 0;
+        warned.has_joined |= now.is_current;
         Self {
             is_full: stall == Some(Stall::Full) && !before.is_full,
             hangs: stall == Some(Stall::Hanging) && !before.is_hanging,

@@ -345,7 +345,13 @@ impl Replicated {
         if is_trimmed {
             self.raft(now, In::Trimmed(gone));
         }
-        self.disk.note_removed();
+        // As a write of the replica, that commit shows a disk which hangs in the removal.
+        if self.disk.note_removed()
+            && let Phase::Keeping(replica, _) = &mut self.phase
+        {
+            replica.write_kept(now, &mut self.out);
+            self.carry_out();
+        }
         self.send_base_to_full(now);
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
