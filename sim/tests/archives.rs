@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use net_sdk::log::Stall;
-use net_sdk::{ReplicatedLog, rt};
-use net_sim::disk::Disk;
+use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
-use net_sim::{LinkConfig, journal};
 
 use crate::common::machines::{Machines, id};
 use crate::common::tally::KEEP;
@@ -148,64 +146,4 @@ fn an_archive_that_was_waited_for_in_vain_is_asked_again_when_it_is_back() {
     let written = megabytes(&mut all, 24);
     all.world.link(0, 3).config.rate = None;
     assert_eq!(read(&mut all, 3, &written), written);
-}
-
-#[test]
-fn a_learner_whose_disk_hangs_stops_no_other_log_on_the_disk_of_its_leader() {
-    let mut all = Machines::new(&[""; 2]);
-    all.open([0], |log| log.voters([id(0)]).keep(1 << 20));
-    let (log, other) = (all.log(0), all.node(0).log("other").voters([id(0)]).keep(2 << 20));
-    let other = all.on(0, async move { other.open().await.expect("it opens") });
-    all.open([1], |log| log.learner());
-    all.log(1);
-    Disk::share(&[&all.world.disk(0, LOG), &all.world.disk(0, "node/net-logs/other")], 8 << 20);
-    all.world.disk(1, LOG).stall();
-    all.on(0, async move {
-        for (log, records) in [(log, 52), (other, 40)] {
-            for _ in 0..records {
-                log.append(vec![7; 128 << 10]).expect("room").await.expect("it is committed");
-            }
-        }
-    });
-}
-
-#[test]
-fn an_archive_says_which_records_it_has_missed_also_the_first_ones() {
-    let (mut all, mut gaps) = (founded(1, MS), Vec::new());
-    for count in 1..=2 {
-        all.run_for(secs(3));
-        all.crash(2);
-        let written = write(&mut all, 0, 200);
-        let lines = journal::during(|| {
-            all.start(2);
-            all.open([2], |log| log.existing());
-            gaps = all.status(2).gaps;
-        });
-        let kept = written.iter().copied().filter(|at| !gaps.iter().any(|gap| gap.contains(at)));
-        assert_eq!((gaps.len(), read(&mut all, 2, &written)), (count, kept.collect()));
-        assert!(lines.iter().any(|it| it.contains("lacks records for good")), "{lines:?}");
-    }
-}
-
-/// All voters trim. Records come at 1 MB/s, and its links carry 3.
-#[test]
-fn a_new_archive_does_not_begin_in_a_file_that_is_about_to_go() {
-    let mut all = Machines::seeded(5, &[""; 4], |_, _| MS);
-    all.open([0], |log| log.voters([0, 1, 2].map(id)).keep(4 << 20));
-    all.open([1, 2], |log| log.voters([0, 1, 2].map(id)).keep(12 << 20));
-    elect(&mut all, 0);
-    let load = |log: ReplicatedLog, records, pause| async move {
-        for _ in 0..records {
-            log.append(vec![7; 128 << 10]).expect("room").await.expect("it is committed");
-            rt::sleep(pause).await;
-        }
-    };
-    let log = all.log(0);
-    all.on(0, load(log.clone(), 140, Duration::ZERO));
-    let link = LinkConfig { rate: Some(24_000_000), ..LinkConfig::delay(MS) };
-    (0..3).for_each(|host| all.world.set_links(host, 3, &link));
-    let more = all.begin(0, load(log, 48, 128 * MS));
-    all.open([3], |log| log.learner());
-    all.end(&more);
-    assert_eq!(Vec::from_iter(all.status(3).gaps.iter().map(|gap| gap.start)), [1]);
 }

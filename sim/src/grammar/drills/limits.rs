@@ -33,7 +33,8 @@ pub(super) fn lent(crew: &mut Crew) -> Outcome {
     const MOST: u64 = (16 << 20) + 2 * KEEP + 6 * RECORD;
     crew.found(KEEP)?;
     crew.elects(2)?;
-    if crew.case([false, true]) {
+    let has_state = crew.case([false, true]);
+    if has_state {
         crew.compute(&[1], OLD)?;
     }
     crew.cuts(3, true);
@@ -41,9 +42,16 @@ pub(super) fn lent(crew: &mut Crew) -> Outcome {
     crew.trim(&[1, 2])?;
     // Nothing of this leader waits in a lane, so it begins with a BASE.
     crew.elects(1)?;
-    crew.folder(3, RECORDS).stall();
     crew.cuts(3, false);
-    crew.world.run_for(2 * WATCH)?;
+    if has_state {
+        crew.folder(3, RECORDS).stall();
+        crew.world.run_for(2 * WATCH)?;
+    } else {
+        // Records alone are not kept for a disk that hangs.
+        let slow = LinkConfig { rate: Some(200_000), queue: 4 << 10, ..LinkConfig::delay(ms(1)) };
+        crew.world.set_links(1, 3, &slow);
+        crew.world.run_for(WATCH / 2)?;
+    }
     let mut most = 0;
     for _ in 0..MOST / RECORD + 4 {
         crew.appends(1, Kind::Plain, RECORD as usize)?;
@@ -55,6 +63,7 @@ pub(super) fn lent(crew: &mut Crew) -> Outcome {
         )?;
     }
     sometimes!(LENT, most > MOST / 2);
+    crew.world.set_links(1, 3, &LinkConfig::delay(ms(1)));
     crew.folder(3, RECORDS).go_on();
     crew.latest(3).map(drop)
 }

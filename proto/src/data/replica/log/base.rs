@@ -56,7 +56,7 @@ struct Missing {
     is_damage: bool,
     /// Where the term of the first one ends, or a later one that stands in for it.
     term_ends: Option<Place>,
-    /// The last one that an archive does without, of the archive that has the most.
+    /// The last one that a member has trimmed, of the member that has the most.
     trimmed: Option<Place>,
 }
 
@@ -323,9 +323,10 @@ impl Replicated {
                 base.search.pass(node, Lack::ForGood);
             }
             Answer::Trimmed(last) => {
-                // One that trims would remove the next ones while they are fetched.
+                // One that trims may remove the next ones while they are fetched. A new copy had better begin later than have a gap.
                 let is_archive = self.others.get(&node).is_some_and(|it| it.extent.is_of_archive());
-                let (through, trimmed) = (last.position, Some(last).filter(|it| it.term > 0 && is_archive));
+                let is_of_use = last.term > 0 && (is_archive || self.disk.summary.visible > 0);
+                let (through, trimmed) = (last.position, is_of_use.then_some(last));
                 base.missing.narrow(Missing { from, through, is_damage: false, term_ends: None, trimmed });
                 self.archive.take_if(|(archive, _)| *archive == node);
                 base.search.pass(node, Lack::ForGood);

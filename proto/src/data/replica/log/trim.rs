@@ -127,6 +127,13 @@ fn can_fetch(replica: &Replica, node: &EntityId, other: &Other) -> bool {
     is_member && replica.hears(node) && other.room == Room::Enough
 }
 
+impl Other {
+    /// Whether its disk hangs, or it waits for a record that this leader cannot read.
+    fn stands_still(&self, replica: &Replica) -> bool {
+        self.standing.hangs || self.feed.starved_in(replica.term()).is_some()
+    }
+}
+
 impl Replicated {
     /// The same copy, which does this when its disk is full.
     #[must_use]
@@ -500,11 +507,14 @@ impl Replicated {
         };
         // Behind which position those members need the records.
         let (mut needed, mut is_renewed) = (None::<u64>, false);
+        let has_snapshot = trimming.snapshots.own().into_iter().flatten().any(|it| it.covers() > 0);
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up)
                 || other.feed.awaits_hole()
                 || planted!(LendsForEver);
-            if other.feed.is_behind && replica.is_leader() && can_fetch(replica, node, other) {
+            // Only snapshots have a lease, which ends the wait for one that stands still.
+            let is_awaited = other.feed.is_behind && (has_snapshot || !other.stands_still(replica));
+            if is_awaited && replica.is_leader() && can_fetch(replica, node, other) {
                 let had = replica.lead.matched(node).unwrap_or(0).max(gone);
                 needed = Some(had.min(needed.unwrap_or(u64::MAX)));
                 is_renewed |= other.gets_on;
@@ -523,7 +533,6 @@ impl Replicated {
         trimming.rests = (!waiting.is_empty()).then_some((applied, since, pause));
         // One that is too slow must not fill this disk.
         let most = trimming.most();
-        let has_snapshot = trimming.snapshots.own().into_iter().flatten().any(|it| it.covers() > 0);
         let can_keep = |from: u64| has_room && files.bytes_behind(from) <= most;
         // The records for a fold that nobody computes stay in any case.
         let can_lend = || trimming.snapshots.oldest_to_replace(&trimming.open).map_or(has_room, can_keep);
@@ -556,10 +565,8 @@ impl Replicated {
         if !replica.is_leader() || !self.trimming.trims() || planted!(ArchiveOutrun) {
             return None;
         }
-        // Nothing would end the wait for one that stands still, and other logs may need the room. Behind a BASE it is [lent](Self::lend) to.
-        let gets_on = |Other { standing, feed, .. }: &Other| {
-            !standing.hangs && !feed.is_behind && feed.starved_in(replica.term()).is_none()
-        };
+        // Other logs may need the room. One that fetches snapshots behind a BASE is waited for as long as those are lent.
+        let gets_on = |it: &Other| !it.stands_still(replica) && (!it.feed.is_behind || self.trimming.lends);
         let archives = self.others.iter().filter(|(_, other)| other.extent.is_of_archive());
         let archives = archives.filter(|(node, other)| gets_on(other) && can_fetch(replica, node, other));
         let had = archives.map(|(node, _)| replica.lead.matched(node).unwrap_or(0).max(self.gone()));
