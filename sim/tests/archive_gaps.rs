@@ -154,3 +154,24 @@ fn a_learner_whose_disk_hangs_stops_no_other_log_on_the_disk_of_its_leader() {
         all.on(0, load(other, 40, 128 << 10, Duration::ZERO));
     }
 }
+
+/// It waits some seconds for the voter that is down, and by then the other one has removed the records that it has named.
+#[test]
+fn an_archive_that_is_back_does_not_chase_the_oldest_file_of_a_voter() {
+    let (mut all, log) = founded([1 << 20, 24 << 20, 1 << 20]);
+    all.open([3], |log| log.learner());
+    all.append(3);
+    all.run_for(secs(3));
+    [2, 3].into_iter().for_each(|host| all.crash(host));
+    all.run_for(secs(40));
+    all.on(0, load(log.clone(), 64, 512 << 10, Duration::ZERO));
+    all.run_for(secs(3));
+    all.start(3);
+    all.open([3], |log| log.learner());
+    let is_heard = || log.status().members.iter().any(|it| it.node == id(3) && it.is_heard);
+    all.world.eventually(secs(60), "it is heard", |_| is_heard()).unwrap();
+    let had = oldest(&all, 0);
+    all.on(0, load(log, 120, 512 << 10, 240 * MS));
+    let gaps = all.status(3).gaps;
+    assert!(matches!(&gaps[..], [gap] if gap.end <= had), "{gaps:?}, and the leader had {had}");
+}

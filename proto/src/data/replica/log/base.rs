@@ -233,11 +233,13 @@ impl Replicated {
             let hole = Hole { visible: last.min(*visible), settled };
             let run = hole.run(replica.log, Place { position: from, ..end }, last);
             replica.learn(now, end.term, [run].into(), Some(base.at), &mut self.out);
+            base.idle = 0;
         } else if let Some(last) = trimmed.filter(|it| is_of_use(it) && !planted!(GapEndsSearch)) {
+            // The wait for those who are away does not begin anew: the others would trim on meanwhile, again and again.
             let last = Place { term: last.term.min(base.at.term), ..last };
             replica.leave_out(now, last, last.position.min(*visible), settled, &mut self.out);
         }
-        (base.has_searched, base.idle) = (replica.committed < from, 0);
+        base.has_searched = replica.committed < from;
         !base.has_searched
     }
 
