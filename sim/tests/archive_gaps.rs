@@ -45,6 +45,11 @@ fn comes_back(all: &mut Machines) {
     all.open([ARCHIVE], |log| log.existing());
 }
 
+fn until_heard(all: &mut Machines, by: &ReplicatedLog, host: u32) {
+    let is_heard = || by.status().members.iter().any(|it| it.node == id(host) && it.is_heard);
+    all.world.eventually(secs(60), "it is heard", |_| is_heard()).unwrap();
+}
+
 /// The first position in its files.
 fn oldest(all: &Machines, host: u32) -> u64 {
     let names = all.world.disk(host, LOG).names();
@@ -111,8 +116,7 @@ fn an_archive_that_is_back_misses_no_more_while_it_fetches_a_snapshot() {
         let link = LinkConfig { rate: Some(6_300_000), ..LinkConfig::delay(MS) };
         (0..2).for_each(|host| all.world.set_links(host, ARCHIVE, &link));
         comes_back(&mut all);
-        let is_heard = || log.status().members.iter().any(|it| it.node == id(ARCHIVE) && it.is_heard);
-        all.world.eventually(secs(60), "it is heard", |_| is_heard()).unwrap();
+        until_heard(&mut all, &log, ARCHIVE);
         all.run_for(50 * MS);
         let had = oldest(&all, 0);
         all.on(0, load(log, 40, 32 << 10, 128 * MS));
@@ -168,8 +172,7 @@ fn an_archive_that_is_back_does_not_chase_the_oldest_file_of_a_voter() {
     all.run_for(secs(3));
     all.start(3);
     all.open([3], |log| log.learner());
-    let is_heard = || log.status().members.iter().any(|it| it.node == id(3) && it.is_heard);
-    all.world.eventually(secs(60), "it is heard", |_| is_heard()).unwrap();
+    until_heard(&mut all, &log, 3);
     let had = oldest(&all, 0);
     all.on(0, load(log, 120, 512 << 10, 240 * MS));
     let gaps = all.status(3).gaps;

@@ -8,6 +8,7 @@ use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id, identity};
 use crate::common::{MS, secs, warnings};
+use crate::mended::LOG;
 
 /// Whether all of these have the same log.
 fn is_one(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) -> bool {
@@ -37,6 +38,29 @@ fn who_waits_for_a_dead_node_waits_until_it_has_opened_its_copy_after_a_restart(
         all.open([2], |log| log.replicas(1));
         assert!(is_one(&mut all, 0..3));
     }
+}
+
+/// The mesh shows it while its disk has not told yet which copies it has. Of two witnesses the one with the smaller id is needed.
+#[test]
+fn a_witness_that_is_starting_does_not_deny_its_copy() {
+    let (mut all, [holder, founder]) = (Machines::new(&[""; 2]), if id(0) < id(1) { [0, 1] } else { [1, 0] });
+    all.open([holder], |log| log.replicas(1));
+    all.append(holder);
+    all.run_for(secs(10));
+    let (mesh, disk) = (all.node(holder), all.world.disk(holder, LOG));
+    all.on(holder, async move { _ = mesh.shutdown().await });
+    all.crash(holder);
+    disk.stall();
+    let starting = all.begin_to_start(holder);
+    all.run_for(secs(3));
+    all.open([founder], |log| log.replicas(1));
+    all.run_for(secs(5));
+    assert!(starting.lock().unwrap().is_none(), "it is still starting");
+    assert!(!all.is_open(founder), "it has founded a second log");
+    disk.go_on();
+    all.has_started(holder, &starting);
+    all.open([holder], |log| log.replicas(1));
+    assert!(is_one(&mut all, 0..2));
 }
 
 #[test]

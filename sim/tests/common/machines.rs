@@ -77,6 +77,11 @@ impl Machines {
     }
 
     pub fn start(&mut self, host: u32) {
+        let starting = self.begin_to_start(host);
+        self.has_started(host, &starting);
+    }
+
+    pub fn begin_to_start(&mut self, host: u32) -> Later<Mesh> {
         let mut builder = (self.tune)(Mesh::builder()).dir("node").identity(identity(host));
         let root = self.root.map(identity);
         builder = match &self.invite {
@@ -88,12 +93,17 @@ impl Machines {
         if !zone.is_empty() {
             builder = builder.bear(zone);
         }
-        let mesh = self.on(host, async move {
+        self.begin(host, async move {
             if let Some(root) = root {
                 builder = builder.grant(&root.grant(id(host)).join().issue(rt::unix()).expect("it is short"));
             }
             builder.start().await.expect("it starts")
-        });
+        })
+    }
+
+    /// Waits for that.
+    pub fn has_started(&mut self, host: u32, starting: &Later<Mesh>) {
+        let mesh = self.end(starting);
         self.invite.get_or_insert(mesh.invite());
         self.nodes.insert(host, mesh);
     }
