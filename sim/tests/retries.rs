@@ -1,7 +1,7 @@
 //! Appends to a replicated log whose outcome is not known: they are repeated under their names, or set aside.
 
 use net_sdk::call::Ran;
-use net_sdk::log::{Entry, LogError, Start};
+use net_sdk::log::{AppendName, Entry, LogError, Start};
 use net_sdk::{RemoteLog, rt};
 use net_sim::Fault;
 use net_sim::plan::{LinkFault, Nodes, What};
@@ -252,4 +252,14 @@ fn what_was_repeated_under_its_name_at_another_member_is_not_aside() {
     assert_eq!(positions(&mut all, 0, "repeated").len(), 1);
     let aside: Vec<_> = all.log(0).aside().into_iter().map(|record| record.value).collect();
     assert_eq!(aside, ["lost"]);
+}
+
+/// Else a caller could name a member's own writer, and stale conditions of that one would be met.
+#[test]
+fn no_name_is_read_that_no_log_has_made() {
+    let read = |number: u64| {
+        postcard::from_bytes::<AppendName>(&postcard::to_vec(&(number, 9u64)).expect("it has a length"))
+    };
+    assert!(read(1 << 63 | 7).is_ok());
+    assert!(read(7).is_err());
 }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::future::select;
 use net_proto::log::{Part, Refused, Run};
 use net_proto::replica::{NAMED, Submission};
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, Unexpected};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{How, Log, LogError, Shared, State};
 use crate::bell::lock;
@@ -23,9 +24,22 @@ const SEARCHED: usize = 1_024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendName {
     /// Random, but for the bit [`NAMED`].
+    #[serde(deserialize_with = "named")]
     number: u64,
     /// The log was committed up to here before anybody had this name.
     since: u64,
+}
+
+/// Without that bit it could be the number of a member's own writer, whose conditions would then be taken for those of a name.
+fn named<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let number = u64::deserialize(from)?;
+    if number & NAMED == 0 {
+        return Err(D::Error::invalid_value(
+            Unexpected::Unsigned(number),
+            &"a name that `append_name` has made",
+        ));
+    }
+    Ok(number)
 }
 
 /// The names for which appends are under way on this member. They are looked for as records are committed. A leader remembers only so many
