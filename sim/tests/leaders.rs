@@ -578,3 +578,39 @@ fn the_lead_goes_to_a_voter_that_reaches_a_majority_without_an_empty_one() {
     all.open([4], |log| log.existing());
     assert_eq!(write(&mut all, 1, 1).leader, Some(id(1)));
 }
+
+/// All three voters run, have their copies and hear each other.
+#[test]
+fn a_log_that_only_full_disks_keep_from_electing_is_not_recovered() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    crate::holes::elect(&mut all, 0);
+    for host in [0, 1] {
+        all.world.schedule_fault(Fault::new(secs(0), secs(30), What::Disk(host, DiskFault::Full)));
+    }
+    all.run_for(MS);
+    let log = all.log(0);
+    let receipt = all.begin(0, async move { log.append(vec![1; 200 << 10]).expect("room").await });
+    all.run_for(secs(5));
+    assert_eq!(all.status(2).leader, None);
+    let why = ask(&mut all, 3, 2, |log| log.recover()).expect_err("it is refused").to_string();
+    assert!(why.contains("a majority of the voters is there"), "{why}");
+    let position = all.end(&receipt).expect("it is committed when there is room");
+    assert!(all.append(2) > position);
+}
+
+#[test]
+fn a_learner_that_has_lost_its_place_hears_that_its_leader_has_resigned() {
+    let mut all = Machines::new(&[""; 17]);
+    all.open(0..16, |log| log.voters([0, 1, 2].map(id)));
+    (0..16).for_each(|host| _ = all.log(host));
+    all.open([16], |log| log.voters([0, 1, 2].map(id)));
+    all.run_for(secs(3));
+    crate::holes::elect(&mut all, 0);
+    ask(&mut all, 0, 0, |log| log.members([0, 1, 16].map(id))).expect("they vote");
+    all.run_for(secs(3));
+    assert_eq!((2..16).filter(|host| !all.status(*host).is_following).count(), 1);
+    [1, 16].into_iter().for_each(|host| all.crash(host));
+    all.run_for(secs(5));
+    assert_eq!(Vec::from_iter((2..16).filter(|host| all.status(*host).leader.is_some())), [0; 0]);
+}

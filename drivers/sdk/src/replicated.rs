@@ -350,7 +350,7 @@ impl ReplicatedLogBuilder {
 /// A member that has another log of the name, unless this one gets on without it: then its copy only has to catch up, or an election to end.
 /// Other strangers take nothing from it, such as a reader that was overlooked at a recovery.
 fn in_the_way(status: &Status, has_records: bool) -> Option<EntityId> {
-    let gets_on = status.leader.is_some() || 2 * status.votes_heard() > status.voters().count();
+    let gets_on = status.leader.is_some() || status.hears_majority();
     let is_member =
         |node: &EntityId| status.members.is_empty() || status.members.iter().any(|it| it.node == *node);
     // Nobody appends before all first voters vote.

@@ -304,6 +304,7 @@ bugs! {
     UpdateOvertaken: "an update passes on no snapshot, if the last one of an old program has overtaken its first",
     RefusedTagTrusted: "a node founds a log by number though it has no tag left to tell of that",
     WitnessHidesCopy: "a witness whose tag is missing lets others found a log of which it has a copy",
+    RecoveredBesideMajority: "an order recovers a log whose voters are all there, as their disks keep them from electing",
     SkippedUntold: "a caller without a copy is not told which records a snapshot lacks",
     NeverHealed: "a state stays without records though another member has one with them open",
     HealedAtCost: "a state gives up a record that was lost after the snapshot from which it heals",

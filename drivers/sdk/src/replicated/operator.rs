@@ -135,8 +135,8 @@ impl RemoteLog {
     /// nodes had are lost.** The program there goes on with the same handles of the log and its states, and what it appended meanwhile is committed.
     /// It has to open its channels on the log again, and its [names of the bus](crate::net::EventHost::failed).
     ///
-    /// It takes the right to [`Force`](Right::Force) the name, too, and is refused if that node has a leader within 3 s. The node logs who
-    /// asked for it, as a warning.
+    /// It takes the right to [`Force`](Right::Force) the name, too, and is refused if that node has a leader within 3 s, or
+    /// [hears a majority](Status::hears_majority) then. The node logs who asked for it, as a warning.
     pub fn recover(&self) -> Call<Status> {
         self.ask(&Order::Recover)
     }
@@ -370,6 +370,16 @@ async fn obey(log: ReplicatedLog, by: EntityId, order: Order) -> Result<Answer, 
     Ok(Answer::Status(log.status().into()))
 }
 
+/// Fails if only their disks keep the voters from electing. A copy that has just been recovered is a majority by itself.
+fn lacks_majority(status: &Status, me: EntityId) -> Result<(), &'static str> {
+    if !status.hears_majority() || status.voters().eq([me]) || net_proto::planted!(RecoveredBesideMajority) {
+        return Ok(());
+    }
+    Err(
+        "a majority of the voters is there, and would go on beside this copy: make room on disks that are full, or stop the nodes that are to be given up",
+    )
+}
+
 async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityId) -> Result<(), Refused> {
     let (old, shelf) = group
         .status()
@@ -378,9 +388,11 @@ async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityI
         .ok_or_else(|| Refused::new("this node has no copy: recover the log on one that has"))?;
     let led = || group.until(|status| status.leader.is_some());
     if rt::first(led(), pause(mesh, LEADERLESS)).await.is_err() {
+        lacks_majority(&group.status(), mesh.id()).map_err(Refused::new)?;
         let committed = group.status().committed;
         tracing::warn!(log = %group.name(), %by, committed, "a replicated log is to go on from this copy alone");
         let attempt = move || async move {
+            lacks_majority(&group.status(), mesh.id())?;
             if group.status().is_full {
                 return Err("the disk of this copy is full: make room, or stop its program and recover the folder. This order or an earlier one may take effect then, so recover no other copy".into());
             }

@@ -271,13 +271,12 @@ fn is_heard(status: &Status, member: EntityId) -> bool {
 
 /// Whether it is soon heard again. No time counts while it may be this copy that is cut off.
 async fn returns(group: &Group, member: EntityId) -> bool {
-    let hears_majority = |now: &Status| 2 * now.votes_heard() > now.voters().count();
     loop {
         if let Ok(heard) = rt::timeout(RETURN, group.until(|now| is_heard(now, member))).await {
             return heard.is_ok();
         }
-        let is_over = |now: &Status| hears_majority(now) || is_heard(now, member);
-        if hears_majority(&group.status()) || group.until(is_over).await.is_err() {
+        let is_over = |now: &Status| now.hears_majority() || is_heard(now, member);
+        if group.status().hears_majority() || group.until(is_over).await.is_err() {
             return false;
         }
     }

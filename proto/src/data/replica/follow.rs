@@ -1,7 +1,6 @@
 //! What every replica does: it answers frames, follows a leader, votes, and stands for election.
 
 use alloc::vec::Vec;
-use core::mem;
 
 use super::kept::{Members, Outline, Place};
 use super::lead::{Flow, Lead};
@@ -128,13 +127,12 @@ impl Replica {
         }
     }
 
-    /// Leads no more, and says so: nobody would notice, as this node is heard.
+    /// Leads no more, and says so: nobody would notice, as this node is heard. One that has lost its place gets no records, and still
+    /// takes it for the leader.
     fn stop(&mut self, out: &mut Vec<Out>) {
         self.follow(None);
-        self.tries = self.tries.max(1);
-        for follower in mem::take(&mut self.lead).progress.into_keys() {
-            self.say(follower, Say::Over, out);
-        }
+        (self.tries, self.lead) = (self.tries.max(1), Lead::default());
+        self.peers.keys().for_each(|node| self.say(*node, Say::Over, out));
     }
 
     // --- records

@@ -210,4 +210,9 @@ impl Status {
     pub fn votes_heard(&self) -> usize {
         self.members.iter().filter(|it| it.votes && it.is_heard && !it.has_lost_vote).count()
     }
+
+    /// Whether [those](Self::votes_heard) are a majority. Then the log goes on by itself as soon as their disks take records.
+    pub fn hears_majority(&self) -> bool {
+        2 * self.votes_heard() > self.voters().count()
+    }
 }

@@ -82,12 +82,13 @@ pub(super) fn foreign(crew: &mut Crew) -> Outcome {
     crew.has_all(2)
 }
 
-/// A caller is refused while there is a leader. The node itself is not, and then is in the way of a voter that starts alone.
+/// A caller is refused while there is a leader, or a majority whose disks hang. The node itself is not, and then is in the way of a voter that starts alone.
 pub(super) fn mistake(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.appends(1, Kind::Plain, 0)?;
     let (remote, id) = (crew.remote(3)?, crew.id(3));
     crew.fails(DESK, "refused: a recovery under a leader", async move { remote.recover().await }, |_| true)?;
+    hung_majority(crew)?;
     VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
     crew.recovers(3)?;
     let call = crew.builder(1)?.open();
@@ -97,6 +98,21 @@ pub(super) fn mistake(crew: &mut Crew) -> Outcome {
     crew.open(&VOTERS)?;
     crew.has_all(3)?;
     callers_are_told(crew)
+}
+
+fn hung_majority(crew: &mut Crew) -> Outcome {
+    crew.elects(1)?;
+    let (remote, record) = (crew.remote(3)?, crew.record(Kind::Plain, 0));
+    let hung = [1, 2].map(|node| crew.folder(node, RECORDS));
+    hung.iter().for_each(Disk::stall);
+    let receipt = crew.begins_to_append(1, record.clone());
+    crew.shows(3, "shown: there is no leader", PATIENCE, &|it| it.leader.is_none())?;
+    let (rule, call) = ("refused: a recovery beside a majority", async move { remote.recover().await });
+    crew.fails(DESK, rule, call, |why| why.to_string().contains("a majority of the voters is there"))?;
+    hung.iter().for_each(Disk::go_on);
+    let position = crew.succeeds("available: a record is confirmed", &receipt)?;
+    crew.confirms(Kind::Plain, record, position)?;
+    crew.has_all(3)
 }
 
 /// Then there is need. Callers that have named the log's number get nothing of the new one, also if they wait just then.
