@@ -95,7 +95,7 @@ pub struct LogRecover {
     /// The node whose copy is kept: the one that ends in the latest term and furthest, as `net log status` shows them
     #[arg(long, value_name = "NODE")]
     pub from: String,
-    /// Also if another node answers that has records which it lacks, or the copies cannot be compared
+    /// Also if another node has records which it lacks, the copies cannot be compared, or another log of the name has a leader
     #[arg(long)]
     pub anyway: bool,
 }

@@ -58,19 +58,9 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
                 if is_led(&answers, node) {
                     return Err(led().remedy("`net log members` replaces voters that are gone"));
                 }
-                if let Some((other, (_, end))) = has_more(&answers, node).filter(|_| !is_anyway) {
-                    let what = format!(
-                        "{} has records that this copy lacks, up to {end}",
-                        visit::shown(mesh, other)
-                    );
-                    return Err(Failure::new(Code::Refused, what).remedy(
-                        "recover the log from that node; or compare their folders, and say --anyway",
-                    ));
-                }
-                if let Some(mute) = unanswered(&answers, node).filter(|_| !is_anyway) {
-                    let what = format!("{} has not said which records it has", visit::shown(mesh, mute));
-                    return Err(Failure::new(Code::Unreachable, what)
-                        .remedy("try again when `net log status` shows its copy; or compare the folders, and say --anyway"));
+                has_no_majority(of_its_log(&answers, node))?;
+                if !is_anyway {
+                    is_best_copy(mesh, &log.name, &answers, node)?;
                 }
                 Some(at(node).await?.recover())
             }
@@ -91,7 +81,49 @@ fn led() -> Failure {
     Failure::new(Code::Refused, "the log has a leader, so a majority is there")
 }
 
-/// Fails if a node in reach knows of a leader of a log of this name, or if all refuse to say.
+/// Fails if the mesh shows a copy that has, or may have, confirmed records which that of this node lacks.
+fn is_best_copy(mesh: &Mesh, name: &str, answers: &Answers, node: EntityId) -> Result<()> {
+    let shown = |node| visit::shown(mesh, node);
+    if let Some(leader) = answers.values().find_map(|it| it.leader) {
+        let what = format!(
+            "{} leads another log of this name, which may be this one after a recovery",
+            shown(leader)
+        );
+        return Err(Failure::new(Code::Refused, what)
+            .remedy("compare their folders, and go on with that log; or stop its nodes, or say --anyway"));
+    }
+    if let Some((other, (_, end))) = has_more(answers, node) {
+        let what = format!("{} has records that this copy lacks, up to {end}", shown(other));
+        return Err(Failure::new(Code::Refused, what)
+            .remedy("recover the log from that node; or compare their folders, and say --anyway"));
+    }
+    if let Some(closed) = mesh.find_nodes(pred!(replica({ name }) == 2)).first() {
+        let what = format!("{} has a copy, and has not opened it", shown(closed.id));
+        return Err(Failure::new(Code::Refused, what)
+            .remedy("open the log there; or compare the folders, and say --anyway"));
+    }
+    if let Some(mute) = unanswered(answers, node) {
+        let what = format!("{} has not said which records it has", shown(mute));
+        return Err(Failure::new(Code::Unreachable, what).remedy(
+            "try again when `net log status` shows its copy; or compare the folders, and say --anyway",
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if one of these hears a majority of the voters. That elects a leader when its disks let it.
+fn has_no_majority<'a>(mut all: impl Iterator<Item = &'a Status>) -> Result<()> {
+    if !all.any(Status::hears_majority) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Code::Refused,
+        "a majority of the voters is there, and would go on beside a recovered copy",
+    )
+    .remedy("make room on disks that are full, or stop the nodes that are to be given up"))
+}
+
+/// Fails if a node in reach knows of a leader or a majority of a log of this name, or if all refuse to say.
 pub(super) async fn is_leaderless(mesh: &Mesh, name: &str) -> Result<()> {
     // Nobody else may be left.
     _ = visit::learn(mesh).await;
@@ -100,17 +132,22 @@ pub(super) async fn is_leaderless(mesh: &Mesh, name: &str) -> Result<()> {
         answers => answers.unwrap_or_default(),
     };
     if answers.values().all(|status| status.leader.is_none()) {
-        return Ok(());
+        return has_no_majority(answers.values());
     }
     Err(led().remedy(
         "`--restore` makes this copy a member again. If the log that runs is not the one that you want, stop its nodes first",
     ))
 }
 
-/// Whether anybody knows of a leader of the log that this node has; of any log, if the node has not said which one that is.
-fn is_led(answers: &Answers, node: EntityId) -> bool {
+/// The answers about the log that this node has; all, if the node has not said which one that is.
+fn of_its_log(answers: &Answers, node: EntityId) -> impl Iterator<Item = &Status> {
     let own = answers.get(&node);
-    answers.values().any(|status| status.leader.is_some() && own.is_none_or(|own| own.log == status.log))
+    answers.values().filter(move |status| own.is_none_or(|own| own.log == status.log))
+}
+
+/// Whether one of those knows of a leader.
+fn is_led(answers: &Answers, node: EntityId) -> bool {
+    of_its_log(answers, node).any(|status| status.leader.is_some())
 }
 
 /// The node whose copy of the same log ends with the newest record, if that is of a later term than this one's last or stands further
@@ -269,6 +306,10 @@ fn is_well(answers: &Answers, status: &Status) -> Result<()> {
             Err(Failure::new(Code::Partial, "the log has no leader, and too many voters have lost their copies to elect one")
                 .remedy("`net log recover` on the node that has most"))
         }
+        (None, Some(_)) if status.hears_majority() => {
+            Err(Failure::new(Code::Partial, "the log has no leader, though a majority of its voters is there")
+                .remedy("an election may be under way. Else make room on disks that are full, and look after those that hang"))
+        }
         (None, Some(_)) => Err(Failure::new(Code::Partial, "the log has no leader").remedy(
             "bring a majority of its voters back with their copies. If those are lost for good: `net log recover`",
         )),
@@ -289,59 +330,69 @@ fn is_majority_lost(answers: &Answers, status: &Status) -> bool {
     lost > 0 && 2 * lost >= status.voters().count()
 }
 
+/// What is known of a node with this name: for programs, and for people.
+fn describe(answers: &Answers, status: &Status, node: EntityId, name: Option<String>) -> (Value, String) {
+    let (member, own) = (status.members.iter().find(|member| member.node == node), answers.get(&node));
+    let has_lost_vote = has_lost_vote(answers, status, node);
+    let role = match member {
+        _ if own.is_some_and(|own| is_stranger(status, node, own)) => "stranger",
+        _ if status.leader == Some(node) => "leader",
+        Some(member) if member.votes && !has_lost_vote => "voter",
+        Some(_) => "learner",
+        None => "waiting",
+    };
+    let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
+    let (is_full, stall) = (own.is_some_and(|own| own.is_full), own.and_then(Status::stall));
+    let (aside, lacks_snapshot) = (own.map(|own| own.aside), status.without_snapshot.contains(&node));
+    let (is_sole_archive, is_unnoted) =
+        (status.sole_archives.contains(&node), status.unnoted.contains(&node));
+    let gaps = own.map(|own| {
+        Vec::from_iter(own.gaps.iter().map(|it| json!({"first": it.start, "last": it.end.saturating_sub(1)})))
+    });
+    let fields = json!({
+        "id": node.to_string(), "name": name, "role": role, "answers": own.is_some(),
+        "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
+        "stall": stall.map(|why| why.to_string()), "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
+        "lacks_snapshot": lacks_snapshot, "sole_archive": is_sole_archive, "unnoted": is_unnoted, "gaps": gaps,
+    });
+    let mut says = vec![match (lag, time, own) {
+        (Some(0), Some(_), _) => "up to date".into(),
+        (.., Some(Status { end: Some((_, 0)), .. })) => "its copy is empty".into(),
+        (Some(lag), Some(time), _) => {
+            format!("{} and {:.1} s behind", several(lag, "record"), time.as_secs_f64())
+        }
+        (.., Some(Status { committed, end: Some((term, end)), .. })) => {
+            format!("committed up to {committed}, ends at {end} of term {term}")
+        }
+        (.., Some(own)) => format!("committed up to {}", own.committed),
+        _ => "nobody knows how far it is".into(),
+    }];
+    says.extend(has_lost_vote.then(|| "has lost its vote".into()));
+    says.extend(lacks_snapshot.then(|| "lacks a snapshot".into()));
+    says.extend(is_unnoted.then(|| "has yet to read or write its folder `snapshots`".into()));
+    says.extend(is_sole_archive.then(|| "has records that no voter has".into()));
+    says.extend(
+        gaps.map(|all| all.len() as u64).filter(|n| *n > 0).map(|n| format!("has {}", several(n, "gap"))),
+    );
+    says.extend(own.is_none().then(|| "does not answer".into()));
+    // That nobody has a leader is said once.
+    let stall = stall.filter(|why| *why != Stall::Leaderless || status.leader.is_some());
+    says.extend(stall.map(|why| why.to_string()));
+    says.extend(aside.filter(|n| *n > 0).map(|n| format!("{} set aside", several(n, "record"))));
+    says.extend((status.preferred == Some(node)).then(|| "preferred".into()));
+    (fields, format!("{role:8}  {}", says.join(", ")))
+}
+
 /// The members of the log with this status, and all others that have answered.
 fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Output) {
     let mut nodes: Vec<EntityId> = status.members.iter().map(|member| member.node).collect();
     let rest: Vec<_> = answers.keys().chain(&status.awaited).filter(|node| !nodes.contains(node)).collect();
     nodes.extend(rest);
-    let (mut rows, mut members) = (Vec::new(), Vec::<Value>::new());
-    for node in nodes {
-        let (member, own) = (status.members.iter().find(|member| member.node == node), answers.get(&node));
-        let has_lost_vote = has_lost_vote(answers, status, node);
-        let role = match member {
-            _ if own.is_some_and(|own| is_stranger(status, node, own)) => "stranger",
-            _ if status.leader == Some(node) => "leader",
-            Some(member) if member.votes && !has_lost_vote => "voter",
-            Some(_) => "learner",
-            None => "waiting",
-        };
-        let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
-        let (is_full, stall) = (own.is_some_and(|own| own.is_full), own.and_then(Status::stall));
-        let (aside, lacks_snapshot) = (own.map(|own| own.aside), status.without_snapshot.contains(&node));
-        let (is_sole_archive, is_unnoted) =
-            (status.sole_archives.contains(&node), status.unnoted.contains(&node));
-        let gaps = own.map_or(&[][..], |own| &own.gaps);
-        members.push(json!({
-            "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
-            "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
-            "stall": stall.map(|why| why.to_string()), "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
-            "lacks_snapshot": lacks_snapshot, "sole_archive": is_sole_archive, "unnoted": is_unnoted, "gaps": gaps,
-        }));
-        let mut says = vec![match (lag, time, own) {
-            (Some(0), Some(_), _) => "up to date".into(),
-            (.., Some(Status { end: Some((_, 0)), .. })) => "its copy is empty".into(),
-            (Some(lag), Some(time), _) => {
-                format!("{} and {:.1} s behind", several(lag, "record"), time.as_secs_f64())
-            }
-            (.., Some(Status { committed, end: Some((term, end)), .. })) => {
-                format!("committed up to {committed}, ends at {end} of term {term}")
-            }
-            (.., Some(own)) => format!("committed up to {}", own.committed),
-            _ => "nobody knows how far it is".into(),
-        }];
-        says.extend(has_lost_vote.then(|| "has lost its vote".into()));
-        says.extend(lacks_snapshot.then(|| "lacks a snapshot".into()));
-        says.extend(is_unnoted.then(|| "has yet to read or write its folder `snapshots`".into()));
-        says.extend(is_sole_archive.then(|| "has records that no voter has".into()));
-        says.extend((!gaps.is_empty()).then(|| format!("has {}", several(gaps.len() as u64, "gap"))));
-        says.extend(own.is_none().then(|| "does not answer".into()));
-        // That nobody has a leader is said once.
-        let stall = stall.filter(|why| *why != Stall::Leaderless || status.leader.is_some());
-        says.extend(stall.map(|why| why.to_string()));
-        says.extend(aside.filter(|n| *n > 0).map(|n| format!("{} set aside", several(n, "record"))));
-        says.extend((status.preferred == Some(node)).then(|| "preferred".into()));
-        rows.push((visit::shown(mesh, node), format!("{role:8}  {}", says.join(", "))));
-    }
+    let row = |node| {
+        let (fields, says) = describe(answers, status, node, visit::name(mesh, node));
+        (fields, (visit::shown(mesh, node), says))
+    };
+    let (members, rows): (Vec<_>, Vec<_>) = nodes.into_iter().map(row).unzip();
     let id = |node: Option<EntityId>| node.map(|node| node.to_string());
     output.emit(&json!({
         "event": "status", "log": name, "leader": id(status.leader), "term": status.term, "committed": status.committed,
@@ -370,6 +421,20 @@ mod tests {
     }
 
     #[test]
+    fn the_gaps_of_a_member_are_those_that_it_has_told_itself() {
+        let ([archive, whole, mute], mut answers) = ([1, 2, 3].map(|n| EntityId([n; 32])), Answers::new());
+        answers.entry(archive).or_default().gaps = vec![1..18, 40..41];
+        let status = answers.entry(whole).or_default().clone();
+        let shown = |node| {
+            let (fields, says) = describe(&answers, &status, node, None);
+            (fields["gaps"].clone(), says.split(", ").find(|it| it.contains("gap")).map(String::from))
+        };
+        let both = json!([{"first": 1, "last": 17}, {"first": 40, "last": 40}]);
+        assert_eq!(shown(archive), (both, Some("has 2 gaps".into())));
+        assert_eq!([whole, mute].map(shown), [(json!([]), None), (Value::Null, None)]);
+    }
+
+    #[test]
     fn more_nodes_are_no_remedy_while_some_wait_for_another_log() {
         let (node, mut status) = (EntityId([1; 32]), Status::default());
         status.dissenters.push(EntityId([2; 32]));
@@ -386,6 +451,21 @@ mod tests {
             (status.log, status.leader) = (Some(log), leader);
         }
         assert_eq!([leader, stranger, mute].map(|node| is_led(&answers, node)), [true, false, true]);
+    }
+
+    #[test]
+    fn recovery_is_no_remedy_while_a_majority_is_heard() {
+        let nodes = [1, 2, 3].map(|n| EntityId([n; 32]));
+        for (heard, lost, is_there) in [(3, 0, true), (2, 0, true), (1, 0, false), (3, 2, false)] {
+            let member = |n: usize| json!({"node": nodes[n], "votes": true, "has_lost_vote": n + lost > 2, "is_to_vote": true, "is_heard": n < heard});
+            let status: Status =
+                serde_json::from_value(json!({"log": 7, "members": ([0, 1, 2].map(member))}))
+                    .expect("a status");
+            let answers = Answers::from([(nodes[0], status.clone())]);
+            assert_eq!(has_no_majority(of_its_log(&answers, nodes[2])).is_err(), is_there);
+            let failure = is_well(&answers, &status).unwrap_err();
+            assert_eq!(format!("{failure:?}").contains("net log recover"), !is_there);
+        }
     }
 
     #[test]

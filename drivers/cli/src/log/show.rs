@@ -98,21 +98,30 @@ fn behind(entry: &Entry) -> u64 {
     }
 }
 
+/// Where `span` positions up to `last` begin, if those in the `gaps` of an archive do not count.
+fn reach_back(last: u64, span: u64, gaps: &[Range<u64>]) -> u64 {
+    let skip = |before: u64, gap: &Range<u64>| {
+        let is_within = before.saturating_add(1) < gap.end && gap.start <= last;
+        before.saturating_sub(if is_within { gap.end.saturating_sub(gap.start) } else { 0 })
+    };
+    gaps.iter().rev().fold(last.saturating_sub(span), skip).saturating_add(1)
+}
+
 /// Where the `count` records up to `last` begin. The log has some positions for itself, so this looks ever further back.
 async fn first_of(log: &RemoteLog, last: u64, count: u64) -> Result<u64> {
     if count == 0 || count >= last {
         return Ok(last.saturating_sub(count).saturating_add(1));
     }
-    let mut span = count;
+    let (mut span, gaps) = (count, log.status().await.map_err(refused)?.gaps);
     loop {
-        let from = last.saturating_sub(span) + 1;
+        let from = reach_back(last, span, &gaps);
         let (mut next, mut found, mut has_all) = (from, Vec::new(), from == 1);
         while next <= last {
             for entry in log.read(next).await.map_err(refused)? {
                 next = behind(&entry);
                 match entry {
                     Entry::Record(record) if record.position <= last => found.push(record.position),
-                    Entry::Lost { why: Gone::Expired, .. } => has_all = true,
+                    Entry::Lost { why: Gone::Expired, .. } => has_all |= gaps.is_empty(),
                     _ => {}
                 }
             }
@@ -258,6 +267,13 @@ impl Printer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_records_of_an_archive_are_sought_just_before_its_gaps() {
+        let gaps = [1..11, 21..1_001, 1_006..5_001];
+        let froms = [3, 5, 6, 10, 11, 20, 21, u64::MAX].map(|span| reach_back(5_005, span, &gaps));
+        assert_eq!(froms, [5_003, 5_001, 1_005, 1_001, 20, 11, 1, 1]);
+    }
 
     #[test]
     fn a_follower_hears_of_new_records_that_were_removed_before_its_first_one() {

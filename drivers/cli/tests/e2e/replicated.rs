@@ -382,10 +382,31 @@ fn a_copy_with_fewer_records_is_recovered_only_when_asked_twice_and_two_logs_are
     site.log(&third, &["recover", "orders", "--from", "three", "--anyway"], "", 0);
     assert_eq!(site.records(&third), [""; 0]);
 
-    let told = site.log(&third, &["recover", "orders", "--from", "two"], "", 9);
+    let refused = site.log(&third, &["recover", "orders", "--from", "two"], "", 4);
+    assert!(refused.iter().any(|it| it.to_string().contains("leads another log")), "{refused:?}");
+    let told = site.log(&third, &["recover", "orders", "--from", "two", "--anyway"], "", 9);
     assert_eq!(told.iter().filter(|it| it["event"] == "status").count(), 2, "{told:?}");
     site.log(&third, &["append", "orders"], "b\n", 9);
     site.log(&third, &["elect", "orders", "two"], "", 9);
+}
+
+#[test]
+fn no_copy_is_recovered_beside_one_that_is_not_open() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    let (_two, second) = site.keeper("two", &["--join", &invite]);
+    one.kill();
+    let mut one = site.node("one", "idle", &["--join", &second]);
+    one.event("ready");
+    let nodes =
+        ["nodes", "--where", "replica:orders == 2", "--to", &second, "--dir", &site.path("desk"), "--json"];
+    until("the mesh shows it", || told(&run(&nodes)).into_iter().find(|it| it["name"] == "one"));
+    let status = ["log", "status", "orders", "--to", &second, "--dir", &site.path("desk"), "--json"];
+    let has_no_leader = |it: &Value| it["event"] == "status" && it["leader"].is_null();
+    until("it misses the leader", || told(&run(&status)).into_iter().find(has_no_leader));
+
+    let refused = site.log(&second, &["recover", "orders", "--from", "two"], "", 4);
+    assert!(refused.iter().any(|it| it.to_string().contains("has not opened it")), "{refused:?}");
 }
 
 /// Each record adds `BY`.
