@@ -323,7 +323,10 @@ impl Crew {
     ) -> Outcome {
         match self.on(node, rule, async { call.await.map(drop) })? {
             Err(error) if is(&error) => Ok(()),
-            other => Err(self.failure(format!("{rule}: {node} says {other:?}"))),
+            Err(other) => {
+                Err(self.failure(format!("{rule}: the call of {node} has another error: {other:?}")))
+            }
+            Ok(()) => Err(self.failure(format!("{rule}: the call of {node} had to fail, and has succeeded"))),
         }
     }
 

@@ -415,3 +415,22 @@ pub(super) fn again(crew: &mut Crew) -> Outcome {
     publish(crew, 1, &channel, next..next + 1)?;
     come(crew, 0..next + 1)
 }
+
+/// An opening is a read: when it returns, the copy has all that was confirmed before it began.
+pub(super) fn opened_behind(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let (other, channel) = (open(crew, 2, MANY)?, open(crew, 1, MANY)?);
+    publish(crew, 1, &channel, 0..1)?;
+    crew.on(2, "error: a machine runs", async move { drop(other) })?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, RECORDS).stall();
+    publish(crew, 1, &channel, 1..5)?;
+    let (due, log) = (crew.latest(1)?, crew.log(2));
+    let opening = crew.mesh(2)?.channel(CHANNEL).on(&log).keep(MANY, 1 << 20).open();
+    let call = crew.has_begun(2, async move { opening.await.map(|_channel| log.last()) })?;
+    crew.world.run_for(ms(500))?;
+    crew.folder(2, RECORDS).go_on();
+    let last = crew.succeeds("events: a channel opens", &call)?;
+    crew.holds("latest: a channel that has opened has all that was confirmed before", last >= due)
+}

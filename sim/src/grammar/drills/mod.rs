@@ -485,6 +485,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a majority that trims outruns an archive", limits::further),
     ("a copy opens under a leader that has been replaced", deposed::reopened),
     ("a caller waits at a member that misses its record", appends::doubted_call),
+    ("a channel opens again at a member that lags", events::opened_behind),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -71,14 +71,13 @@ const fn trial(seed: u64) -> usize {
     (seed % SEEDS) as usize % TRIALS.len()
 }
 
-/// The name of either, and once more with its case: so each has had a seed before any has a second one.
+/// The name of either, and once more with its case: so each has had a seed before any has a second one. A trial has a third feature, and
+/// so comes before the drills: those are too many for a short campaign.
 pub fn features(seed: u64) -> Vec<String> {
-    let (name, case) = match drill(seed) {
-        Some(turn) => (drills::name(turn), turn % 2),
-        None => (TRIALS[trial(seed)].0.into(), 0),
-    };
-    let with_case = format!("{name}, case {case}");
-    vec![name, with_case]
+    match drill(seed) {
+        Some(turn) => vec![drills::name(turn), format!("{}, case {}", drills::name(turn), turn % 2)],
+        None => ["", ", case 0", ", a trial"].map(|more| format!("{}{more}", TRIALS[trial(seed)].0)).into(),
+    }
 }
 
 /// Whether it has a drill that takes as long as a dozen others.
