@@ -84,15 +84,16 @@ pub(crate) async fn announce(mesh: &Mesh) {
     mesh.inner.replicas.find_closed(found);
 }
 
-/// Whether this node has a copy of a log that is not open here, whether its tags say so or not; `None` if its disk does not say.
-pub(super) async fn has_closed(mesh: &Mesh, name: &str) -> Option<bool> {
+/// Whether this node has a copy of a log that is not open here, whether its tags say so or not; or may have, as its disk does not say.
+pub(super) async fn has_closed(mesh: &Mesh, name: &str) -> bool {
     look_again(mesh, vec![name.into()]).await;
     let is_said = mesh.inner.replicas.has_closed(name);
     let may_be_unsaid = !is_said && mesh.inner.replicas.has_dropped_closed();
-    let Some(dir) = mesh.inner.hosts.dir().filter(|_| may_be_unsaid) else { return Some(is_said) };
+    let Some(dir) = mesh.inner.hosts.dir().filter(|_| may_be_unsaid) else { return is_said };
     // To open the folder would make it.
-    let has_folder = names(mesh, dir)?.iter().any(|it| it == name);
-    Some(has_folder && has_records(mesh, &folder_of(dir, name), mesh.inner.runtime.now() + LISTING).await)
+    let Some(all) = names(mesh, dir) else { return true };
+    all.iter().any(|it| it == name)
+        && has_records(mesh, &folder_of(dir, name), mesh.inner.runtime.now() + LISTING).await
 }
 
 /// Takes back what this node says of these copies, if they are closed and have been removed.
@@ -140,12 +141,10 @@ mod tests {
         std::fs::rename(&copies, &aside).unwrap();
         std::fs::write(&copies, "no folder").unwrap();
         let mesh = start().await.unwrap();
-        assert_eq!(has_closed(&mesh, "orders").await, None);
+        assert!(has_closed(&mesh, "orders").await, "it may have any");
         std::fs::remove_file(&copies).unwrap();
         std::fs::rename(&aside, &copies).unwrap();
-        for (name, has) in [("orders", true), ("other", false)] {
-            assert_eq!(has_closed(&mesh, name).await, Some(has));
-        }
+        assert_eq!([has_closed(&mesh, "orders").await, has_closed(&mesh, "other").await], [true, false]);
         mesh.shutdown().await;
         std::fs::remove_dir_all(&dir).unwrap();
     }

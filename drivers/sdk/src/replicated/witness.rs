@@ -38,7 +38,6 @@ pub(crate) async fn serve(mesh: &Mesh) -> Result<()> {
             let mesh = mesh.ok_or_else(|| Refused::new("the node ends"))?;
             let (founds, name) = read(&asked).ok_or_else(|| Refused::new("no name of a log"))?;
             let word = say(&mesh, caller.id(), name, founds).await;
-            let word = word.ok_or_else(|| Refused::new("the node cannot list its copies"))?;
             let noted = word.noted.iter().flat_map(|id| id.0);
             Ok([u8::from(word.takes_part)].into_iter().chain(noted).collect::<Vec<u8>>())
         }
@@ -72,7 +71,7 @@ fn read(asked: &[u8]) -> Option<(bool, &str)> {
 /// Asks a node, which may be this one. `founds`: this one is to be noted. `None`: there is no answer.
 pub(super) async fn ask(mesh: &Mesh, id: EntityId, name: &str, founds: bool) -> Option<Word> {
     if id == mesh.id() {
-        return say(mesh, id, name, founds).await;
+        return Some(say(mesh, id, name, founds).await);
     }
     let asked = [&[u8::from(founds)], name.as_bytes()].concat();
     let answer = match mesh.connect(id).await.ok()?.call_bytes(SERVICE, asked).await {
@@ -88,12 +87,12 @@ pub(super) async fn ask(mesh: &Mesh, id: EntityId, name: &str, founds: bool) -> 
     Some(Word { takes_part: *takes_part == 1, noted })
 }
 
-/// Who may not host the name is not noted, and learns nothing. `None`: this node does not know whether it has a copy.
-async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Option<Word> {
+/// Who may not host the name is not noted, and learns nothing.
+async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
     if !mesh.lets_host(by, name).await {
-        return Some(Word::default());
+        return Word::default();
     }
-    let is_closed = open_copy(mesh, name).is_none() && copies::has_closed(mesh, name).await?;
+    let is_closed = open_copy(mesh, name).is_none() && copies::has_closed(mesh, name).await;
     let open = open_copy(mesh, name).map(|log| log.status());
     let has_copy = is_closed || open.as_ref().is_some_and(|status| status.log.is_some());
     let itself = (has_copy && !net_proto::planted!(WitnessHidesCopy)).then(|| mesh.id());
@@ -107,7 +106,7 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Option<Word
     }
     let noted = notes.0.iter().filter(|(id, names)| **id != by && names.contains_key(name));
     let noted = itself.into_iter().chain(noted.map(|(id, _)| *id));
-    Some(Word { takes_part: is_closed || open.is_some(), noted: noted.take(ASKED).collect() })
+    Word { takes_part: is_closed || open.is_some(), noted: noted.take(ASKED).collect() }
 }
 
 /// Removes the notes that are not needed any more, until there is none.
