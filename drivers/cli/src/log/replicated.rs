@@ -1,6 +1,6 @@
 //! `net log status`, `elect`, `prefer`, `members` and `recover`: replicated logs, through the nodes that have them open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net_sdk::call::Cause;
@@ -58,7 +58,7 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
                 if is_led(&answers, node) {
                     return Err(led().remedy("`net log members` replaces voters that are gone"));
                 }
-                has_no_majority(of_its_log(&answers, node))?;
+                has_no_majority(mesh, &answers, answers.get(&node).and_then(|own| own.log))?;
                 if !is_anyway {
                     is_best_copy(mesh, &log.name, &answers, node)?;
                 }
@@ -111,16 +111,26 @@ fn is_best_copy(mesh: &Mesh, name: &str, answers: &Answers, node: EntityId) -> R
     Ok(())
 }
 
-/// Fails if one of these hears a majority of the voters. That elects a leader when its disks let it.
-fn has_no_majority<'a>(mut all: impl Iterator<Item = &'a Status>) -> Result<()> {
-    if !all.any(Status::hears_majority) {
-        return Ok(());
-    }
-    Err(Failure::new(
-        Code::Refused,
-        "a majority of the voters is there, and would go on beside a recovered copy",
-    )
-    .remedy("make room on disks that are full, or stop the nodes that are to be given up"))
+/// A node that hears a majority of the voters of this log, or of any. That elects a leader when its disks let it; unless the node goes by an
+/// old list, as a copy with more records has other voters.
+fn with_majority(answers: &Answers, log: Option<u64>) -> Option<EntityId> {
+    let voters = |it: &Status| BTreeSet::from_iter(it.voters());
+    let is_outdated = |it: &Status| {
+        answers.values().any(|other| other.log == it.log && other.end > it.end && voters(other) != voters(it))
+    };
+    let all = answers.iter().filter(|(_, it)| log.is_none_or(|log| Some(log) == it.log));
+    all.filter(|(_, it)| it.hears_majority() && !is_outdated(it)).map(|(node, _)| *node).next()
+}
+
+/// Fails if there is such a node.
+fn has_no_majority(mesh: &Mesh, answers: &Answers, log: Option<u64>) -> Result<()> {
+    let Some(node) = with_majority(answers, log) else { return Ok(()) };
+    let what = format!(
+        "{} hears a majority of the voters, which would go on beside a recovered copy",
+        visit::shown(mesh, node)
+    );
+    Err(Failure::new(Code::Refused, what)
+        .remedy("make room on disks that are full, or stop the nodes that are to be given up"))
 }
 
 /// Fails if a node in reach knows of a leader or a majority of a log of this name, or if all refuse to say.
@@ -132,22 +142,17 @@ pub(super) async fn is_leaderless(mesh: &Mesh, name: &str) -> Result<()> {
         answers => answers.unwrap_or_default(),
     };
     if answers.values().all(|status| status.leader.is_none()) {
-        return has_no_majority(answers.values());
+        return has_no_majority(mesh, &answers, None);
     }
     Err(led().remedy(
         "`--restore` makes this copy a member again. If the log that runs is not the one that you want, stop its nodes first",
     ))
 }
 
-/// The answers about the log that this node has; all, if the node has not said which one that is.
-fn of_its_log(answers: &Answers, node: EntityId) -> impl Iterator<Item = &Status> {
-    let own = answers.get(&node);
-    answers.values().filter(move |status| own.is_none_or(|own| own.log == status.log))
-}
-
-/// Whether one of those knows of a leader.
+/// Whether anybody knows of a leader of the log that this node has; of any log, if the node has not said which one that is.
 fn is_led(answers: &Answers, node: EntityId) -> bool {
-    of_its_log(answers, node).any(|status| status.leader.is_some())
+    let own = answers.get(&node);
+    answers.values().any(|status| status.leader.is_some() && own.is_none_or(|own| own.log == status.log))
 }
 
 /// The node whose copy of the same log ends with the newest record, if that is of a later term than this one's last or stands further
@@ -306,7 +311,7 @@ fn is_well(answers: &Answers, status: &Status) -> Result<()> {
             Err(Failure::new(Code::Partial, "the log has no leader, and too many voters have lost their copies to elect one")
                 .remedy("`net log recover` on the node that has most"))
         }
-        (None, Some(_)) if status.hears_majority() => {
+        (None, log @ Some(_)) if with_majority(answers, log).is_some() => {
             Err(Failure::new(Code::Partial, "the log has no leader, though a majority of its voters is there")
                 .remedy("an election may be under way. Else make room on disks that are full, and look after those that hang"))
         }
@@ -462,9 +467,26 @@ mod tests {
                 serde_json::from_value(json!({"log": 7, "members": ([0, 1, 2].map(member))}))
                     .expect("a status");
             let answers = Answers::from([(nodes[0], status.clone())]);
-            assert_eq!(has_no_majority(of_its_log(&answers, nodes[2])).is_err(), is_there);
+            assert_eq!(with_majority(&answers, Some(7)).is_some(), is_there);
             let failure = is_well(&answers, &status).unwrap_err();
             assert_eq!(format!("{failure:?}").contains("net log recover"), !is_there);
+        }
+    }
+
+    #[test]
+    fn a_majority_of_an_old_list_is_none() {
+        let node = |n: u8| EntityId([n; 32]);
+        let status = |end: u64, voters: [u8; 3]| -> Status {
+            let member = |n| json!({"node": node(n), "votes": true, "is_to_vote": true, "is_heard": n <= 3});
+            serde_json::from_value(json!({"log": 7, "end": [1, end], "members": voters.map(member)}))
+                .expect("a status")
+        };
+        for (end, hears) in [(5, None), (12, Some(node(3)))] {
+            let answers = [(node(1), status(9, [1, 4, 5])), (node(3), status(end, [1, 2, 3]))].into();
+            assert_eq!(
+                [None, Some(7), Some(8)].map(|log| with_majority(&answers, log)),
+                [hears, hears, None]
+            );
         }
     }
 

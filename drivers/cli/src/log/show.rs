@@ -107,6 +107,12 @@ fn reach_back(last: u64, span: u64, gaps: &[Range<u64>]) -> u64 {
     gaps.iter().rev().fold(last.saturating_sub(span), skip).saturating_add(1)
 }
 
+/// The first position that the member has. It may lack later ones, if it keeps everything or once did.
+async fn oldest(log: &RemoteLog) -> Result<u64> {
+    let entries = log.read(1).await.map_err(refused)?;
+    Ok(if let Some(Entry::Lost { positions, .. }) = entries.first() { positions.end } else { 1 })
+}
+
 /// Where the `count` records up to `last` begin. The log has some positions for itself, so this looks ever further back.
 async fn first_of(log: &RemoteLog, last: u64, count: u64) -> Result<u64> {
     if count == 0 || count >= last {
@@ -115,20 +121,20 @@ async fn first_of(log: &RemoteLog, last: u64, count: u64) -> Result<u64> {
     let (mut span, gaps) = (count, log.status().await.map_err(refused)?.gaps);
     loop {
         let from = reach_back(last, span, &gaps);
-        let (mut next, mut found, mut has_all) = (from, Vec::new(), from == 1);
+        let (mut next, mut found, mut is_cut) = (from, Vec::new(), false);
         while next <= last {
             for entry in log.read(next).await.map_err(refused)? {
                 next = behind(&entry);
                 match entry {
                     Entry::Record(record) if record.position <= last => found.push(record.position),
-                    Entry::Lost { why: Gone::Expired, .. } => has_all |= gaps.is_empty(),
+                    Entry::Lost { why: Gone::Expired, .. } => is_cut = true,
                     _ => {}
                 }
             }
         }
         match found.len().checked_sub(count as usize) {
             Some(first) => return Ok(found[first]),
-            None if has_all => return Ok(1),
+            None if from == 1 || is_cut && from <= oldest(log).await? => return Ok(1),
             None => span = span.saturating_mul(2),
         }
     }

@@ -398,8 +398,16 @@ fn no_copy_is_recovered_beside_one_that_is_not_open() {
     one.kill();
     let mut one = site.node("one", "idle", &["--join", &second]);
     one.event("ready");
-    let nodes =
-        ["nodes", "--where", "replica:orders == 2", "--to", &second, "--dir", &site.path("desk"), "--json"];
+    let nodes = [
+        "nodes",
+        "--where",
+        r#"replica("orders") == 2"#,
+        "--to",
+        &second,
+        "--dir",
+        &site.path("desk"),
+        "--json",
+    ];
     until("the mesh shows it", || told(&run(&nodes)).into_iter().find(|it| it["name"] == "one"));
     let status = ["log", "status", "orders", "--to", &second, "--dir", &site.path("desk"), "--json"];
     let has_no_leader = |it: &Value| it["event"] == "status" && it["leader"].is_null();
@@ -407,6 +415,42 @@ fn no_copy_is_recovered_beside_one_that_is_not_open() {
 
     let refused = site.log(&second, &["recover", "orders", "--from", "two"], "", 4);
     assert!(refused.iter().any(|it| it.to_string().contains("has not opened it")), "{refused:?}");
+}
+
+#[test]
+fn the_last_records_of_an_archive_are_counted_across_its_gap() {
+    let site = Site::new();
+    for (config, keep) in [("trims", 256 << 10), ("roomy", 1 << 30)] {
+        let text = format!("[[log]]\nname = \"orders\"\nreplicas = 1\nkeep = {keep}\n");
+        std::fs::write(site.path(config), text).expect("a file");
+    }
+    let mut one = site.node("one", "trims", &[]);
+    let invite = one.event("ready")["invite"].as_str().expect("an invite").to_string();
+    one.event("keeps");
+    let status = |invite: &str| site.log(invite, &["status", "orders"], "", 0);
+    let (two, _) = site.keeper("two", &["--join", &invite]);
+    site.log(&invite, &["append", "orders"], &"early\n".repeat(100), 0);
+    until("it has them", || status(&invite).into_iter().find(|it| has_all(it, "two")));
+    two.kill();
+    site.log(&invite, &["append", "orders"], &format!("{}\n", "x".repeat(60_000)).repeat(40), 0);
+    let oldest =
+        || u64::from_str_radix(oldest_file(&site.path("one/net-logs/orders")).split('-').nth(1)?, 16).ok();
+    until("most are trimmed", || oldest().filter(|position| *position > 130));
+    let (two, second) = site.keeper("two", &["--join", &invite]);
+    let told = site.log(&second, &["members", "orders", "two"], "", 0);
+    let mut members = told.iter().flat_map(|it| it["members"].as_array().into_iter().flatten());
+    assert!(members.any(|it| it["name"] == "two" && it["gaps"][0]["first"].as_u64() > Some(100)), "{told:?}");
+    one.kill();
+    two.kill();
+
+    for config in ["keeps", "roomy"] {
+        let mut two = site.node("two", config, &[]);
+        let invite = two.event("ready")["invite"].as_str().expect("an invite").to_string();
+        two.event("keeps");
+        let told = site.log(&invite, &["tail", "orders", "-n", "30"], "", 5);
+        assert_eq!(told.iter().filter(|it| it["event"] == "record").count(), 30, "{config}");
+        two.kill();
+    }
 }
 
 /// Each record adds `BY`.
