@@ -1,7 +1,7 @@
 //! `net log status`, `elect`, `prefer`, `members` and `recover`: replicated logs, through the nodes that have them open.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use net_sdk::call::Cause;
 use net_sdk::log::{Stall, Status};
@@ -17,6 +17,8 @@ use crate::visit;
 
 /// A member that does not answer for so long is left out.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// So long a log has after an order to show a leader.
+const ELECTION: Duration = Duration::from_secs(10);
 /// Most nodes that are asked.
 const ASKED: usize = 64;
 /// What is left to do after a recovery.
@@ -67,7 +69,7 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
         };
         if let Some(call) = call {
             call.within(Duration::from_secs(log.within)).await.map_err(refused)?;
-            answers = survey(mesh, &log.name).await?;
+            answers = survey_when_led(mesh, &log.name).await?;
         }
         if matches!(order, Order::Recover { .. }) {
             output.note(RECOVERED);
@@ -259,6 +261,18 @@ pub(super) async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
         }
     }
     if answers.is_empty() { Err(failure) } else { Ok(answers) }
+}
+
+/// The same after an order. A leader that has lost its vote by that resigns, so an election may be under way.
+async fn survey_when_led(mesh: &Mesh, name: &str) -> Result<Answers> {
+    let until = Instant::now() + ELECTION;
+    loop {
+        let answers = survey(mesh, name).await?;
+        if answers.iter().any(|(node, it)| it.leader == Some(*node)) || Instant::now() >= until {
+            return Ok(answers);
+        }
+        tokio::time::sleep(ELECTION / 100).await;
+    }
 }
 
 /// Who knows most: the leader, or else who follows it, or is furthest.
