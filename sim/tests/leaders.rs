@@ -607,7 +607,8 @@ fn a_learner_that_has_lost_its_place_hears_that_its_leader_has_resigned() {
     all.open([16], |log| log.voters([0, 1, 2].map(id)));
     all.run_for(secs(3));
     crate::holes::elect(&mut all, 0);
-    ask(&mut all, 0, 0, |log| log.members([0, 1, 16].map(id))).expect("they vote");
+    let log = all.log(0);
+    all.on(0, async move { log.members([0, 1, 16].map(id)).await }).expect("they vote");
     all.run_for(secs(3));
     assert_eq!((2..16).filter(|host| !all.status(*host).is_following).count(), 1);
     [1, 16].into_iter().for_each(|host| all.crash(host));
