@@ -49,6 +49,7 @@ enum Chance {
     Late,
     Scattered,
     Anyway,
+    Undone,
 }
 
 /// The bytes of a file. An [image](Image) shares them until they change.
@@ -64,6 +65,18 @@ struct Inode {
     room: usize,
 }
 
+/// A rename or a removal that has failed, and shows all the same. Its folder is not synced.
+#[derive(Debug)]
+struct Unsettled {
+    /// That of its operation.
+    number: u64,
+    /// The file that it has replaced or removed, and what that had.
+    name: String,
+    was: Option<Inode>,
+    /// The former name of the one that has replaced it.
+    from: Option<String>,
+}
+
 #[derive(Debug)]
 struct Medium {
     seed: u64,
@@ -75,6 +88,8 @@ struct Medium {
     /// and those that happened.
     done: u64,
     files: BTreeMap<String, Inode>,
+    /// In order.
+    unsettled: Vec<Unsettled>,
     locks: BTreeMap<String, u64>,
     holders: u64,
     /// Rises with every crash: handles from before are dead.
@@ -174,6 +189,27 @@ impl Medium {
         self.files.insert(file.into(), inode);
     }
 
+    /// What would undo this operation, if it changes a name.
+    fn undoing(&self, op: &StoreOp) -> Option<Unsettled> {
+        let (name, from) = match op {
+            StoreOp::Rename { from, to } => (to.clone(), Some(from.clone())),
+            StoreOp::Remove { file } => (file.clone(), None),
+            _ => return None,
+        };
+        Some(Unsettled { number: self.done, was: self.files.get(&name).cloned(), name, from })
+    }
+
+    /// The power has failed. Names reach the medium in order, as in a journal, so the last changes are undone.
+    fn undo_names(&mut self) {
+        while let Some(Unsettled { number, name, was, from }) = self.unsettled.pop()
+            && chance(self.draw(Chance::Undone, number), 500_000)
+        {
+            let renamed = self.files.remove(&name);
+            self.files.extend(from.zip(renamed).into_iter().chain(was.map(|was| (name, was))));
+        }
+        self.unsettled.clear();
+    }
+
     /// Whether a fault hits the operation that happens now.
     fn hits(&mut self, what: Chance, pick: impl Fn(&DiskFault) -> Option<u32>) -> bool {
         let ppm = self.faults.values().filter_map(pick).max();
@@ -207,6 +243,7 @@ impl Disk {
             asked: 0,
             done: 0,
             files: BTreeMap::new(),
+            unsettled: Vec::new(),
             locks: BTreeMap::new(),
             holders: 0,
             life: 0,
@@ -251,13 +288,12 @@ impl Disk {
 
     /// A [`Storage`] on this disk whose operations complete when `timer` says that their time has come.
     pub fn open(&self, clock: impl Fn() -> Instant + Send + 'static, timer: Box<dyn Timer>) -> DiskStorage {
-        let wait = Some((Box::new(clock) as Clock, timer));
-        DiskStorage { holder: self.hold(), wait, waiting: VecDeque::new(), busy: BTreeMap::new() }
+        DiskStorage::new(self.hold(), Some((Box::new(clock), timer)))
     }
 
     /// A [`Storage`] on this disk whose operations complete at once.
     pub fn open_at_once(&self) -> DiskStorage {
-        DiskStorage { holder: self.hold(), wait: None, waiting: VecDeque::new(), busy: BTreeMap::new() }
+        DiskStorage::new(self.hold(), None)
     }
 
     /// From now on its files take at most so many bytes. What is there stays.
@@ -332,6 +368,7 @@ impl Disk {
             _ => None,
         });
         medium.fresh.clear();
+        medium.undo_names();
         let mut files = std::mem::take(&mut medium.files);
         for inode in files.values_mut() {
             for (number, change) in std::mem::take(&mut inode.changes) {
@@ -369,7 +406,8 @@ impl Disk {
     }
 
     /// From now on it does the worst that a sound disk may. A loss of power leaves any sectors of a write that was not synced. A write that fails
-    /// may leave its first sectors; one that finds no room leaves all that fits. A rename or a removal that fails may have happened.
+    /// may leave its first sectors; one that finds no room leaves all that fits. A rename or a removal that fails may have happened,
+    /// and a loss of power may undo that until the folder is synced: by another one, by a new file, or by the first `Open` of a storage.
     pub fn be_spiteful(&self) {
         self.medium().is_spiteful = true;
     }
@@ -490,8 +528,10 @@ impl Disk {
     /// The same with one of an image.
     pub(crate) fn put_shared(&self, name: &str, bytes: Shared) {
         let inode = Inode { room: bytes.len(), medium: bytes.clone(), view: bytes, changes: Vec::new() };
-        self.medium().files.insert(name.into(), inode);
-        self.medium().altered.insert(name.into());
+        let mut medium = self.medium();
+        medium.files.insert(name.into(), inode);
+        medium.altered.insert(name.into());
+        medium.unsettled.clear();
     }
 
     /// Whether that was ever done: then it may lack what was synced.
@@ -511,8 +551,8 @@ pub(crate) fn folders(disks: &BTreeMap<(u32, PathBuf), Disk>, host: u32, dir: &P
     within.filter_map(|(_, path)| Some(path.file_name()?.to_str()?.into())).collect()
 }
 
-/// The time that 64 uniform bits are worth.
-fn time(draw: u64) -> u64 {
+/// The nanoseconds that 64 uniform bits are worth.
+pub(crate) fn time(draw: u64) -> u64 {
     let part = below(draw, 1_000_000);
     let above = TIMES.partition_point(|(of, _)| *of <= part);
     let ((from, least), (to, most)) = (TIMES[above - 1], TIMES[above]);
@@ -547,11 +587,22 @@ impl Holder {
             }
             if medium.is_spiteful && chance(medium.draw(Chance::Anyway, medium.done), 500_000) {
                 let luck = medium.draw(Chance::TornAt, medium.done);
-                part_of(op, luck).into_iter().for_each(|part| _ = self.carry_out(&mut medium, part));
+                let undoing = medium.undoing(&op);
+                if part_of(op, luck).is_some_and(|part| self.carry_out(&mut medium, part).is_ok()) {
+                    medium.unsettled.extend(undoing);
+                }
             }
             return Err(StoreError::Io);
         }
-        self.carry_out(&mut medium, op)
+        let syncs_names = match &op {
+            StoreOp::Open { file, .. } => self.open.is_empty() || !medium.files.contains_key(file),
+            op => matches!(op, StoreOp::Rename { .. } | StoreOp::Remove { .. }),
+        };
+        let result = self.carry_out(&mut medium, op);
+        if syncs_names && result.is_ok() {
+            medium.unsettled.clear();
+        }
+        result
     }
 
     fn carry_out(&mut self, medium: &mut Medium, op: StoreOp) -> StoreResult {
@@ -710,7 +761,8 @@ impl crate::planenet::Medium for Holder {
 type Clock = Box<dyn Fn() -> Instant + Send>;
 
 /// A handle on a [`Disk`] as the storage effect. Each operation happens when its time came: those on one file in order,
-/// but that reads do not wait for syncs.
+/// but that reads do not wait for syncs. When it is dropped, those happen at once that still wait; after [`Storage::give_up`] only
+/// those that have begun.
 pub struct DiskStorage {
     holder: Holder,
     wait: Option<(Clock, Box<dyn Timer>)>,
@@ -718,6 +770,7 @@ pub struct DiskStorage {
     waiting: VecDeque<(Instant, Ticket, StoreOp)>,
     /// Until when each file is.
     busy: BTreeMap<String, Busy>,
+    is_given_up: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -729,6 +782,18 @@ struct Busy {
 }
 
 impl DiskStorage {
+    const fn new(holder: Holder, wait: Option<(Clock, Box<dyn Timer>)>) -> Self {
+        Self { holder, wait, waiting: VecDeque::new(), busy: BTreeMap::new(), is_given_up: false }
+    }
+
+    fn run(&mut self, op: StoreOp) -> StoreResult {
+        // Not in the holder: with one of those a test takes away files that are needed.
+        if let StoreOp::Remove { file } = &op {
+            self.holder.disk.medium().take_image(file, true);
+        }
+        self.holder.run(op)
+    }
+
     /// When an operation that takes so long from now on is over.
     fn due(&mut self, now: Instant, op: &StoreOp, latency: Duration) -> Instant {
         self.busy.retain(|_, busy| busy.until > now);
@@ -750,6 +815,7 @@ impl DiskStorage {
 
 impl Storage for DiskStorage {
     fn submit(&mut self, ticket: Ticket, op: StoreOp) {
+        self.is_given_up = false;
         let due = match &self.wait {
             Some((clock, _)) => {
                 let (now, latency) = (clock(), self.holder.disk.latency());
@@ -777,11 +843,28 @@ impl Storage for DiskStorage {
             return Poll::Pending;
         }
         let Some((_, ticket, op)) = self.waiting.pop_front() else { return Poll::Pending };
-        // Not in the holder: with one of those a test takes away files that are needed.
-        if let StoreOp::Remove { file } = &op {
-            self.holder.disk.medium().take_image(file, true);
+        Poll::Ready((ticket, self.run(op)))
+    }
+
+    fn give_up(&mut self) {
+        self.is_given_up = true;
+    }
+}
+
+impl Drop for DiskStorage {
+    fn drop(&mut self) {
+        if self.holder.disk.medium().life != self.holder.life {
+            return;
         }
-        Poll::Ready((ticket, self.holder.run(op)))
+        let mut busy = BTreeSet::new();
+        while let Some((_, _, op)) = self.waiting.pop_front() {
+            let files = Vec::from_iter(files_of(&op).into_iter().flatten().map(String::from));
+            let has_begun = files.iter().all(|file| !busy.contains(file));
+            busy.extend(files);
+            if has_begun || !self.is_given_up {
+                _ = self.run(op);
+            }
+        }
     }
 }
 

@@ -6,7 +6,9 @@
 //! the world's links, timers to its queue of events, machine by machine. A wake that comes from another
 //! thread would make the run depend on the machine's scheduler: it fails the run and names the task.
 
+mod disks;
 mod onlooker;
+mod work;
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
@@ -141,6 +143,8 @@ struct Host {
     ports: u16,
     tasks: u64,
     draws: u64,
+    /// How often it has given work to another thread.
+    works: u64,
     clock: Clock,
     /// How many faults stop it.
     pauses: u32,
@@ -174,6 +178,7 @@ struct State {
     paths: Vec<(u32, SocketAddr)>,
     buffers: Vec<Vec<u8>>,
     works: VecDeque<Work>,
+    has_slow_work: bool,
     disks: BTreeMap<(u32, PathBuf), Disk>,
     /// Faults of disks that last, for disks that are opened later.
     disk_faults: BTreeMap<(u32, usize), DiskFault>,
@@ -508,15 +513,6 @@ impl Exec {
         self.state().eager = Some(name);
     }
 
-    pub(crate) fn disk_operations(&self, host: u32) -> u64 {
-        self.state().disks.iter().filter(|((of, _), _)| *of == host).map(|(_, disk)| disk.operations()).sum()
-    }
-
-    /// Whether a machine has a disk.
-    pub(crate) fn has_disk(&self, host: u32) -> bool {
-        self.state().disks.keys().any(|(of, _)| *of == host)
-    }
-
     pub(crate) fn failure(&self) -> Option<(Option<u32>, String)> {
         self.state().failure.clone()
     }
@@ -587,6 +583,8 @@ impl Exec {
         let mut nodes = Vec::new();
         let tasks: Vec<Task> = {
             let mut state = self.state();
+            // First: a storage that is dropped would finish what it has.
+            state.disks.iter().filter(|((h, _), _)| *h == host).for_each(|(_, disk)| disk.crash());
             let h = state.host(host);
             h.crashes += 1;
             nodes.extend(h.residents.crash());
@@ -604,7 +602,6 @@ impl Exec {
         state.host(host).sockets.clear();
         state.host(host).held.clear();
         state.outbox.retain(|out| out.place != host);
-        state.disks.iter().filter(|((h, _), _)| *h == host).for_each(|(_, disk)| disk.crash());
         nodes
     }
 
@@ -650,53 +647,6 @@ impl Exec {
     /// An address became a path of a node.
     pub(crate) fn note_path(&self, node: u32, addr: SocketAddr) {
         self.state().paths.push((node, addr));
-    }
-
-    /// The disks that a host has used in such folders.
-    pub(crate) fn disks_in(&self, host: u32, is: impl Fn(&Path) -> bool) -> Vec<Disk> {
-        let state = self.state();
-        let own = state.disks.range((host, PathBuf::new())..).take_while(|((of, _), _)| *of == host);
-        own.filter(|((_, dir), _)| is(dir)).map(|(_, disk)| disk.clone()).collect()
-    }
-
-    /// A disk of a host.
-    pub(crate) fn disk(&self, host: u32, dir: &Path) -> Disk {
-        let mut state = self.state();
-        let State { disks, disk_faults, has_spiteful_disks, .. } = &mut *state;
-        let entry = disks.entry((host, dir.to_path_buf()));
-        let disk = entry.or_insert_with_key(|(_, dir)| {
-            let name = dir.to_string_lossy();
-            let disk = Disk::new(self.seed, crate::null::fold(u64::from(host), name.as_bytes())).of(host);
-            let faults = disk_faults.iter().filter(|((h, _), _)| *h == host);
-            faults.for_each(|((_, number), fault)| disk.worsen(*number, fault));
-            has_spiteful_disks.then(|| disk.be_spiteful());
-            disk
-        });
-        disk.clone()
-    }
-
-    pub(crate) fn make_disks_spiteful(&self) {
-        let mut state = self.state();
-        state.has_spiteful_disks = true;
-        state.disks.values().for_each(Disk::be_spiteful);
-    }
-
-    /// Makes the disks of a host worse.
-    pub(crate) fn worsen_disks(&self, host: u32, number: usize, fault: &DiskFault) {
-        let mut state = self.state();
-        // Rot happens at one instant, to what is there then.
-        if *fault != DiskFault::Rot {
-            state.disk_faults.insert((host, number), fault.clone());
-        }
-        let of = state.disks.iter().filter(|((h, _), _)| *h == host);
-        of.for_each(|(_, disk)| disk.worsen(number, fault));
-    }
-
-    /// Ends a fault of disks.
-    pub(crate) fn mend_disks(&self, host: u32, number: usize) {
-        let mut state = self.state();
-        state.disk_faults.remove(&(host, number));
-        state.disks.iter().filter(|((h, _), _)| *h == host).for_each(|(_, disk)| disk.mend(number));
     }
 
     /// A host has this clock from now on. Its timers look at it again.
@@ -786,8 +736,7 @@ impl Runtime for HostRuntime {
     }
 
     fn blocking(&self, work: Work) {
-        // Between two polls: the caller may hold locks that the work takes.
-        self.exec.state().works.push_back(work);
+        self.begin_work(work);
     }
 
     fn work(&self, job: Job) -> JobDone {

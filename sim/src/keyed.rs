@@ -36,6 +36,7 @@ pub enum Domain {
     Disk,
     Late,
     Lie,
+    Work,
 }
 
 /// Mixes 64 bits so that every input bit changes every output bit with probability one half.

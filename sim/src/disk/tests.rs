@@ -270,3 +270,42 @@ fn a_spiteful_disk_keeps_what_fits_of_a_write() {
     let written = holder.run(StoreOp::Write { file: file.clone(), offset: 0, data: vec![1; 701] });
     assert_eq!((written, disk.content(&file)), (Err(StoreError::Full), Some(vec![1; 700])));
 }
+
+#[test]
+fn a_name_that_has_changed_in_spite_of_an_error_may_be_undone_until_its_folder_is_synced() {
+    let left = |is_synced: bool| {
+        BTreeSet::from_iter((0..60).filter_map(|seed| {
+            let disk = Disk::new(seed, 0);
+            disk.be_spiteful();
+            disk.put("new", b"2");
+            disk.put("old", b"1");
+            disk.worsen(0, &DiskFault::Errors(1_000_000));
+            disk.hold().run(StoreOp::Rename { from: "new".into(), to: "old".into() }).unwrap_err();
+            disk.mend(0);
+            disk.content("new").is_none().then_some(())?;
+            if is_synced {
+                disk.hold().run(StoreOp::Open { file: "old".into(), exclusive: false }).unwrap();
+            }
+            disk.crash();
+            Some(["new", "old"].map(|name| disk.content(name).map(|it| it[0])))
+        }))
+    };
+    assert_eq!(left(false), [[None, Some(b'2')], [Some(b'2'), Some(b'1')]].into());
+    assert_eq!(left(true), [[None, Some(b'2')]].into());
+}
+
+#[test]
+fn a_storage_that_is_dropped_ends_what_it_has_or_after_giving_up_what_has_begun() {
+    let left = |end: fn(&Disk, &mut DiskStorage)| {
+        let disk = Disk::new(1, 1);
+        let mut storage = disk.open_at_once();
+        storage.submit(Ticket(0), StoreOp::Open { file: "f".into(), exclusive: false });
+        storage.submit(Ticket(1), StoreOp::Write { file: "f".into(), offset: 0, data: vec![7] });
+        end(&disk, &mut storage);
+        drop(storage);
+        disk.content("f")
+    };
+    assert_eq!(left(|_, _| {}), Some(vec![7]));
+    assert_eq!(left(|_, storage| storage.give_up()), Some(vec![]));
+    assert_eq!(left(|disk, _| disk.crash()), None);
+}

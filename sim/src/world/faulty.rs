@@ -162,6 +162,12 @@ impl World {
         self.exec.make_disks_spiteful();
     }
 
+    /// From now on half of what tasks give to other threads takes a time that is drawn, as that of an operation of a disk is. So its
+    /// caller's other tasks go on meanwhile, and later work may end first.
+    pub fn make_work_slow(&mut self) {
+        self.exec.make_work_slow();
+    }
+
     pub(crate) fn disks(&self) -> Disks {
         Disks(self.exec.clone())
     }

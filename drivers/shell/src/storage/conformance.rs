@@ -181,8 +181,10 @@ pub async fn conforms(reopen: Reopen<'_>) {
         assert_eq!(one(&mut *other, open("lock", true)).await, Err(StoreError::Locked));
     }
     assert_eq!(one(&mut *s, StoreOp::Sync { file: "b".into() }).await, done());
+    s.submit(Ticket(0), write("lock", 0, b"last"));
     drop(s);
-    assert_eq!(one(&mut *other, open("lock", true)).await, Ok(Stored::Opened { len: 0 }));
+    let found = one(&mut *other, open("lock", true)).await;
+    assert_eq!(found, Ok(Stored::Opened { len: 4 }), "dropping waits for what was submitted");
 
     // What was synced is there for the next.
     assert_eq!(one(&mut *other, open("b", false)).await, Ok(Stored::Opened { len: 4 }));

@@ -124,7 +124,7 @@ impl Disk {
     }
 }
 
-/// A handle on a [`Disk`]. Operations happen when their completion is polled, one at a time.
+/// A handle on a [`Disk`]. Operations happen when their completion is polled, one at a time, or when it is dropped.
 #[derive(Debug)]
 pub struct Forgetting {
     disk: Disk,
@@ -151,6 +151,9 @@ impl Storage for Forgetting {
 
 impl Drop for Forgetting {
     fn drop(&mut self) {
+        while let Some((_, op)) = self.waiting.pop_front() {
+            _ = self.run(op);
+        }
         let mut state = lock(&self.disk.0);
         state.locks.retain(|_, holder| *holder != self.holder);
     }

@@ -1,9 +1,8 @@
 //! Many plans on all processors: what `world campaign` and `world swarm` have in common.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -16,8 +15,10 @@ use super::{live, note_panics};
 pub const PROGRESS: Duration = Duration::from_secs(30);
 /// Bytes of the stack of each thread: what a program's first one usually has, on which `world replay` runs.
 const STACK: usize = 8 << 20;
-/// One plan in so many is lived twice: a seed that is not the same run each time proves nothing, and cannot be replayed.
+/// Of each scenario one plan in so many is lived twice: a seed that is not the same run each time proves nothing, and cannot be replayed.
 const TWICE: usize = 61;
+/// The first of those, so that a short search has one.
+const FIRST_TWICE: usize = 3;
 
 /// What all plans of a search come to.
 #[derive(Default)]
@@ -49,22 +50,25 @@ enum News {
 /// Lives so many plans in their order, on so many threads, until the time `is_over`. A run is the same on any of them.
 fn live_all(
     count: usize,
-    plan: impl Fn(usize) -> Plan + Send + Sync + 'static,
+    plan: impl Fn(usize) -> Plan + Send + 'static,
     jobs: usize,
     is_over: impl Fn() -> bool + Copy + Send + 'static,
 ) -> Result<Receiver<News>, String> {
     let (sender, receiver) = channel();
-    let queue = Arc::new((plan, AtomicUsize::new(0)));
+    let mut begun = BTreeMap::new();
+    let queue = Arc::new(Mutex::new((0..count).map(move |at| {
+        let plan = plan(at);
+        let place = *begun.entry(plan.scenario.clone()).and_modify(|it| *it += 1).or_insert(1);
+        (at, plan, place % TWICE == FIRST_TWICE)
+    })));
     for _ in 0..jobs.min(count) {
         let (sender, queue) = (sender.clone(), queue.clone());
+        let next = move || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         let work = move || {
-            while let Some(at) =
-                Some(queue.1.fetch_add(1, Ordering::Relaxed)).filter(|at| *at < count && !is_over())
-            {
-                let plan = queue.0(at);
+            while let Some((at, plan, is_twice)) = next().filter(|_| !is_over()) {
                 let Ok(()) = sender.send(News::Began(at, plan.clone())) else { return };
                 let (mut outcome, marks) = (live(&plan), marks::take());
-                if at % TWICE == TWICE - 1 {
+                if is_twice {
                     outcome = outcome.and_then(|trace| repeats(&plan, trace));
                 }
                 _ = sender.send(News::Ended(at, outcome, marks));
@@ -98,7 +102,7 @@ fn report(plan: &Plan, failure: &Failure) -> Result<(), String> {
 /// end the marks. `None`: it has stopped early, as too many have failed.
 pub fn search(
     count: usize,
-    plan: impl Fn(usize) -> Plan + Send + Sync + 'static,
+    plan: impl Fn(usize) -> Plan + Send + 'static,
     Limits { jobs, failures, time }: Limits,
 ) -> Result<Option<Found>, String> {
     let jobs = jobs.map_or_else(|| thread::available_parallelism().map_or(1, usize::from), |n| n as usize);

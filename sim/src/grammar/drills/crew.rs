@@ -101,6 +101,7 @@ impl Crew {
         complaints::watch(&mut world);
         outages::guard(&mut world, |_, disk| disk.injured() == 0 && !disk.is_altered());
         world.make_disks_spiteful();
+        world.make_work_slow();
         world.preempt("net log");
         let (zones, records, made, states, diary, invite, has_root, programs) = Default::default();
         Self {

@@ -101,6 +101,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     chatter::watch(fleet.world());
     complaints::watch(fleet.world());
     fleet.world().make_disks_spiteful();
+    fleet.world().make_work_slow();
     let (its_work, its_truth) = (work.clone(), truth.clone());
     fleet.spawn_all(move |seat| ((), User::new(&its_work, &its_truth, seat).live()));
     fleet.run_for(Duration::ZERO)?;

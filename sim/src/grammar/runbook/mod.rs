@@ -104,6 +104,7 @@ fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome)
     complaints::watch(fleet.world());
     outages::guard(fleet.world(), |_, disk| disk.injured() == 0 && !disk.is_altered());
     fleet.world().make_disks_spiteful();
+    fleet.world().make_work_slow();
     let theirs = book.clone();
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
     fleet.run_for(Duration::ZERO)?;
