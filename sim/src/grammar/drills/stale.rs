@@ -376,9 +376,12 @@ fn misses_two(crew: &mut Crew) -> Outcome {
     crew.compute(&[1], PATCHED)?;
     fill(crew, &[2], OLD)?;
     crew.open_as(&[SPARE], &|log| log.learner())?;
+    // Else it might heal before it is closed.
+    crew.rests(1)?;
     crew.appends(1, Kind::Novel, 0)?;
     crew.account(2)?;
     crew.closes(2)?;
+    crew.compute(&[1], PATCHED)?;
     crew.world.run_for(WATCH / 2)?;
     crew.appends(1, Kind::Plain, 0)?;
     update(crew, &[1], NEW)?;
