@@ -113,15 +113,21 @@ fn is_best_copy(mesh: &Mesh, name: &str, answers: &Answers, node: EntityId) -> R
     Ok(())
 }
 
-/// A node that hears a majority of the voters of this log, or of any. That elects a leader when its disks let it; unless the node goes by an
-/// old list, as a copy with more records has other voters.
+/// A node that hears a majority of the voters of this log, or of any. That elects a leader when its disks let it. A voter that has more records
+/// and another list does not count: it would refuse this node, which goes by an old list. It says nothing about the others, as its own may not be committed.
 fn with_majority(answers: &Answers, log: Option<u64>) -> Option<EntityId> {
     let voters = |it: &Status| BTreeSet::from_iter(it.voters());
-    let is_outdated = |it: &Status| {
-        answers.values().any(|other| other.log == it.log && other.end > it.end && voters(other) != voters(it))
+    let has_majority = |it: &Status| {
+        let is_ahead =
+            |other: &Status| other.log == it.log && other.end > it.end && voters(other) != voters(it);
+        let mut view = it.clone();
+        view.members
+            .iter_mut()
+            .for_each(|member| member.is_heard &= !answers.get(&member.node).is_some_and(is_ahead));
+        view.hears_majority()
     };
     let all = answers.iter().filter(|(_, it)| log.is_none_or(|log| Some(log) == it.log));
-    all.filter(|(_, it)| it.hears_majority() && !is_outdated(it)).map(|(node, _)| *node).next()
+    all.filter(|(_, it)| has_majority(it)).map(|(node, _)| *node).next()
 }
 
 /// Fails if there is such a node.
@@ -488,15 +494,19 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_an_old_list_is_none() {
+    fn a_majority_of_an_old_list_is_none_only_if_it_needs_voters_that_have_a_newer_one() {
         let node = |n: u8| EntityId([n; 32]);
         let status = |end: u64, voters: [u8; 3]| -> Status {
-            let member = |n| json!({"node": node(n), "votes": true, "is_to_vote": true, "is_heard": n <= 3});
+            let is_heard = |n| voters.contains(&3) || n == 1;
+            let member =
+                |n| json!({"node": node(n), "votes": true, "is_to_vote": true, "is_heard": is_heard(n)});
             serde_json::from_value(json!({"log": 7, "end": [1, end], "members": voters.map(member)}))
                 .expect("a status")
         };
-        for (end, hears) in [(5, None), (12, Some(node(3)))] {
-            let answers = [(node(1), status(9, [1, 4, 5])), (node(3), status(end, [1, 2, 3]))].into();
+        let (old, new) = (status(5, [1, 2, 3]), status(9, [1, 4, 5]));
+        for (second, hears) in [(Some(&new), None), (Some(&old), Some(node(2))), (None, Some(node(3)))] {
+            let mut answers = Answers::from([(node(1), new.clone()), (node(3), old.clone())]);
+            answers.extend(second.map(|it| (node(2), it.clone())));
             assert_eq!(
                 [None, Some(7), Some(8)].map(|log| with_majority(&answers, log)),
                 [hears, hears, None]
