@@ -9,7 +9,7 @@ use super::lineage::Lineage;
 use super::message::{MAX_EARLIER, MAX_RUNS, Message};
 use super::reserve::{MARKS, Outlook, Reserve};
 use super::wire::is_own;
-use super::{Hole, Kept, Note, Write};
+use super::{Hole, Kept, Note, Place, Write};
 use crate::codec::Wire;
 use crate::log::{Files, REPLICA, Run};
 use crate::time::Instant;
@@ -152,7 +152,7 @@ pub(super) struct Disk {
     pub gives_way: bool,
     pub reserve: Reserve,
     queue: VecDeque<Write>,
-    /// What their records take.
+    /// What their records and marks take.
     queued: usize,
     /// So many writes are in the commit that is under way.
     writing: usize,
@@ -338,7 +338,14 @@ impl Disk {
             recent.push_back((at, run.clone()));
             at += u64::from(run.len());
         }
-        self.queued += in_memory(&write.runs);
+        self.queued += waiting(&write);
+        // These two go into one commit. Else a disk that hangs would have a mark waiting for each election.
+        if let Some(last) =
+            self.queue.back_mut().filter(|last| write.kept.is_some() && is_behind_mark(&write, last))
+        {
+            self.queued -= waiting(last);
+            last.kept = None;
+        }
         let replaces = !self.ends_before(write.after + 1);
         if replaces && write.anew.is_none() {
             self.cancel_behind(write.after);
@@ -353,10 +360,10 @@ impl Disk {
     /// gone. The replica counts none of them, and each write leaves what a crash in the one that replaces them could.
     fn cancel_behind(&mut self, last: u64) {
         for write in self.queue.iter_mut().rev().take_while(|write| write.anew.is_none()) {
+            self.queued -= if planted!(QueuedLeaks) { 0 } else { waiting(write) };
             write.after = write.after.min(last);
             write.kept.iter_mut().for_each(|kept| kept.take_back(last));
             let mut left = last - write.after;
-            self.queued -= if planted!(QueuedLeaks) { 0 } else { in_memory(&write.runs) };
             write.runs.retain_mut(|run| {
                 let count = left.min(run.len().into());
                 if (1..run.len().into()).contains(&count) {
@@ -365,7 +372,7 @@ impl Disk {
                 left -= count;
                 count > 0
             });
-            self.queued += in_memory(&write.runs);
+            self.queued += waiting(write);
         }
     }
 
@@ -507,7 +514,7 @@ impl Disk {
             }
             self.reserve.spend(need);
             self.summary.end += write.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
-            self.queued -= in_memory(&write.runs);
+            self.queued -= waiting(write);
             runs.append(&mut write.runs);
             kept = write.kept.take().or(kept);
             self.queue.pop_front();
@@ -678,6 +685,17 @@ pub(super) fn in_memory(runs: &[Run]) -> usize {
     runs.iter().map(|run| run.bytes() + EACH).sum()
 }
 
+/// What a write takes there. Its mark grows with the terms that have records.
+fn waiting(write: &Write) -> usize {
+    let terms = write.kept.as_ref().map_or(0, |kept| kept.outline.terms_behind(0));
+    in_memory(&write.runs) + terms * size_of::<Place>()
+}
+
+/// Whether neither of two writes in a row changes the records.
+fn is_behind_mark(write: &Write, last: &Write) -> bool {
+    write.after == last.after && [write, last].iter().all(|it| it.runs.is_empty() && it.anew.is_none())
+}
+
 /// The room that a write needs beside the reserve. None for the log's own records: there is no leader without them. And a copy that
 /// keeps everything has no reserve, as it could make no room with it.
 fn need(write: &Write, keeps_all: bool) -> u64 {
@@ -694,7 +712,6 @@ mod tests {
 
     use super::*;
     use crate::log::Sizes;
-    use crate::replica::Place;
     use crate::replica::wire::own_run;
     use crate::storage::{StoreOp, Stored};
 
@@ -772,6 +789,25 @@ mod tests {
         run(&mut disk, &mut folder, &mut { usize::MAX });
         assert_eq!((disk.queued, disk.files.oldest_ends()), (0, None), "no second file hides any");
         assert_eq!(open(&mut folder).1, Some(kept));
+    }
+
+    #[test]
+    fn marks_do_not_pile_up_while_the_disk_hangs() {
+        let (mut folder, mut kept) = (Folder::new(), Kept::new(7));
+        let (mut disk, _) = open(&mut folder);
+        while !disk.is_swamped() {
+            let (after, term) = (kept.outline.last().position, kept.term + 1);
+            disk.write(write(&mut kept, after, term, false));
+            assert!(term < 2_000, "their marks have 32 MB");
+        }
+        let (after, before) = (kept.outline.last().position, disk.queue.len());
+        for _ in 0..3 {
+            kept.term += 1;
+            disk.write(Write { after, anew: None, term: 0, runs: Vec::new(), kept: Some(kept.clone()) });
+        }
+        assert_eq!(disk.queue.iter().filter(|write| write.kept.is_some()).count(), before + 1);
+        run(&mut disk, &mut folder, &mut { usize::MAX });
+        assert_eq!((disk.queued, open(&mut folder).1), (0, Some(kept)));
     }
 
     #[test]
