@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::kept::{Members, Outline, Place};
 use super::lead::{Flow, Lead};
+use super::quorum::is_majority;
 use super::{Frame, Hole, Out, Replica, Role, Say, Write, wire};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -418,7 +419,7 @@ impl Replica {
         };
         let Some(all) = all.filter(|all| is_voter && !all.contains(&replica)) else { return };
         all.push(replica);
-        if 2 * all.len() <= voters {
+        if !is_majority(all.len(), voters) {
             return;
         }
         if is_asking {

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::kept::{MAX_LISTED, Member, Members, Place, Policy};
+use super::quorum::{is_majority, of_majority};
 use super::read::Reads;
 use super::{MAX_MEMBERS, MAX_VOTERS, Out, Pace, Refused, Replica, Say, wire};
 use crate::identity::EntityId;
@@ -329,7 +330,7 @@ impl Replica {
         let voters = || self.members().voters();
         let counts =
             |voter: &&Member| voter.node == self.me || self.hears(&voter.node) && !self.is_gone(voter);
-        self.committed < self.listed() && 2 * voters().filter(counts).count() <= voters().count()
+        self.committed < self.listed() && !is_majority(voters().filter(counts).count(), voters().count())
     }
 
     // --- records
@@ -450,9 +451,7 @@ impl Replica {
 
     /// The greatest number that a majority has reached, of one for each voter.
     pub(super) fn of_majority(&self, numbers: impl Iterator<Item = u64>) -> u64 {
-        let mut numbers = Vec::from_iter(numbers);
-        numbers.sort_unstable_by(|a, b| b.cmp(a));
-        numbers.get(self.members().voters().count() / 2).copied().unwrap_or(0)
+        of_majority(numbers, self.members().voters().count()).unwrap_or(0)
     }
 
     /// Commits what a majority of the voters has on disk.
@@ -565,7 +564,7 @@ impl Replica {
             }
             let rest = list.iter().filter(|other| other.votes && other.node != member.node);
             !member.votes
-                || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
+                || is_majority(rest.clone().filter(|other| is_there(&other.node)).count(), rest.count())
                 || planted!(TooFewStay)
         };
         if let Some(index) = list.iter().position(|member| self.is_gone(member)) {

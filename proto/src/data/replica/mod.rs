@@ -29,6 +29,7 @@ mod notes;
 mod pace;
 mod placement;
 pub mod plane;
+mod quorum;
 mod read;
 mod reserve;
 mod saved;
@@ -354,7 +355,7 @@ impl Replica {
 
     fn hears_majority(&self) -> bool {
         let heard = self.members().voters().filter(|voter| voter.node == self.me || self.hears(&voter.node));
-        2 * heard.count() > self.members().voters().count()
+        quorum::is_majority(heard.count(), self.members().voters().count())
     }
 
     /// Whether no promise in [`Kept`] waits for the disk.

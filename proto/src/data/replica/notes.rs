@@ -17,9 +17,9 @@ mod tests;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use super::Saved;
+use super::quorum::{is_majority, of_majority};
 use crate::identity::EntityId;
 
 /// What a copy knows of the life of a fold. The greater one is the newer one, and the default the first one.
@@ -148,10 +148,8 @@ impl Standing {
         // One without a place will never help an opening to its majority.
         let is_ending = newest.is_some_and(|it| it.stage != Stage::Needed);
         let note = |word: &Word| if word.is_full && is_ending { newest } else { word.note };
-        let mut held = Vec::from_iter(all().filter(|it| it.votes).map(note));
-        held.sort_unstable_by(|a, b| b.cmp(a));
-        self.agreed = self.agreed.max(held.get(voters / 2).copied().flatten());
-        self.is_promised = 2 * all().filter(|it| it.is_alike && note(it) == newest).count() > voters;
+        self.agreed = self.agreed.max(of_majority(all().filter(|it| it.votes).map(note), voters).flatten());
+        self.is_promised = is_majority(all().filter(|it| it.is_alike && note(it) == newest).count(), voters);
         self.is_unanimous = all().all(|it| note(it) == newest);
         self.user = all().find(|it| it.is_open && !planted!(ForgottenInUse)).map(|it| it.node);
         (self.own, self.newest, self.is_open) = (own.note, newest, self.user == Some(own.node));

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use super::notes::{Note, Standings, Word};
+use super::quorum::{is_majority, of_majority};
 use crate::exchange::BlobId;
 use crate::identity::EntityId;
 
@@ -526,7 +527,7 @@ impl Snapshots {
                 };
                 entry(list, name).is_some_and(|saved| has(saved, gap) && saved.note.generation >= least)
             };
-            known.contains(name) && 2 * voters.iter().filter(has_it).count() <= voters.len()
+            known.contains(name) && !is_majority(voters.iter().filter(has_it).count(), voters.len())
         });
         *standings != before
     }
@@ -537,7 +538,7 @@ impl Snapshots {
         let all = [(&me, self.own.as_deref().unwrap_or_default())].into_iter();
         let all = all.chain(self.heard.iter().map(|(node, list)| (node, &list[..])));
         let all = Vec::from_iter(all.map(|(node, list)| (node, by_name(list), open(node))));
-        let has_word = self.own.is_some() && 2 * roll.witnesses.len() > roll.voters.len();
+        let has_word = self.own.is_some() && is_majority(roll.witnesses.len(), roll.voters.len());
         let Roll { hears_all, answered, reached, .. } = *roll;
         let mut standings = Standings { has_word, hears_all, answered, reached, ..Standings::default() };
         for name in BTreeSet::from_iter(all.iter().flat_map(|(_, list, _)| list.keys().copied())) {
@@ -574,7 +575,7 @@ impl Snapshots {
         let mut behind = BTreeSet::new();
         for saved in voters.iter().filter(|_| !blank.is_empty()).filter_map(list).flatten() {
             let without = || blank.iter().filter(|(_, list)| is_unnoted(saved, list)).map(|(node, _)| *node);
-            if 2 * without().filter(|node| witnesses.contains(node)).count() <= voters.len() {
+            if !is_majority(without().filter(|node| witnesses.contains(node)).count(), voters.len()) {
                 behind.extend(without());
             }
         }
@@ -602,9 +603,7 @@ impl Snapshots {
             let of = |node: &EntityId| {
                 covered(if *node == me { Some(own) } else { self.heard.get(node) }, &saved.name)
             };
-            let mut held: Vec<u64> = voters.iter().map(of).collect();
-            held.sort_unstable_by(|a, b| b.cmp(a));
-            let majority = held.get(voters.len() / 2).copied().unwrap_or(0);
+            let majority = of_majority(voters.iter().map(of), voters.len()).unwrap_or(0);
             if planted!(TrimmedAlone) { of(&me) } else { majority.min(of(&me)) }
         };
         own.iter().filter(|saved| !saved.note.is_forgotten()).map(bound).min().unwrap_or(u64::MAX)

@@ -7,6 +7,7 @@ use core::ops::Range;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::quorum::is_majority;
 use super::{Member, Replica};
 use crate::identity::EntityId;
 use crate::time::Duration;
@@ -213,6 +214,6 @@ impl Status {
 
     /// Whether [those](Self::votes_heard) are a majority. Then the log goes on by itself as soon as their disks take records.
     pub fn hears_majority(&self) -> bool {
-        2 * self.votes_heard() > self.voters().count()
+        is_majority(self.votes_heard(), self.voters().count())
     }
 }

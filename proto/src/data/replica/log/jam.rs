@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use super::super::quorum::is_majority;
 use super::pull::{Lack, Need, Search};
 use super::{Phase, Replicated};
 use crate::codec::VARINT_MAX;
@@ -37,7 +38,8 @@ impl Replicated {
         let voters = || replica.members().voters();
         let is_full = self.trimming.is_full() && voters().any(|voter| voter.node == self.me);
         let able = voters().filter(|voter| self.takes_records(replica, voter));
-        (is_full || self.full_voters(replica).next().is_some()) && 2 * able.count() <= voters().count()
+        (is_full || self.full_voters(replica).next().is_some())
+            && !is_majority(able.count(), voters().count())
     }
 
     /// The same, or it is this copy that can write nothing: the others go on without it, and may compute no fold.

@@ -7,6 +7,7 @@ use core::mem;
 
 use super::super::grants::Grants;
 use super::super::lag::Commits;
+use super::super::quorum::majority;
 use super::super::{
     MAX_MEMBERS, Members, Place, Policy, Room, Saved, Site, Stamp, Timeouts, Wish, placement,
 };
@@ -158,7 +159,7 @@ fn hangs(now: Instant, replica: &Replica) -> bool {
 
 /// How many other voters it needs for a majority.
 fn needed(replica: &Replica) -> usize {
-    replica.members().voters().count() / 2 + usize::from(!replica.is_voter(replica.copy()))
+    majority(replica.members().voters().count()) - usize::from(replica.is_voter(replica.copy()))
 }
 
 impl Replicated {

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::super::quorum::{is_majority, of_majority};
 use super::lease::{Headway, Lease};
 use super::{Base, Opening, Other, Phase, Replicated, Told};
 use crate::identity::EntityId;
@@ -403,17 +404,15 @@ impl Replicated {
         let answer = |node: &EntityId| {
             other(node).filter(|_| !planted!(ForgottenFromMemory)).map_or(question, |it| it.answer)
         };
-        let of_majority = |nodes: &[EntityId]| {
-            let mut answers = Vec::from_iter(nodes.iter().filter(|node| has_said(node)).map(answer));
-            answers.sort_unstable_by(|a, b| b.cmp(a));
-            answers.get(voters.len() / 2).copied().unwrap_or(0)
+        let of_these = |nodes: &[EntityId]| {
+            of_majority(nodes.iter().filter(|node| has_said(node)).map(answer), voters.len()).unwrap_or(0)
         };
         let silent = self.others.iter().filter(|(node, other)| other.is_up && !replica.hears(node));
         // A newer list may have more members.
         let is_all = |it: &Member| has_said(&it.node) && other(&it.node).is_none_or(|it| it.listed <= listed);
         Roll {
-            answered: of_majority(&alike),
-            reached: of_majority(voters),
+            answered: of_these(&alike),
+            reached: of_these(voters),
             voters: voters.into(),
             witnesses,
             alike,
@@ -429,7 +428,7 @@ impl Replicated {
     /// whose `voters` are long gone, and no room for the records up to the next one: it goes by its leader.
     fn holders(&self, now: Instant, replica: &Replica, voters: &[EntityId]) -> Vec<EntityId> {
         let has_said = |node: &&EntityId| **node == self.me || self.trimming.snapshots.has_heard(node);
-        let are_gone = 2 * voters.iter().filter(has_said).count() <= voters.len();
+        let are_gone = !is_majority(voters.iter().filter(has_said).count(), voters.len());
         // A list in which the leader votes may be the newest one, and the others only slow to speak.
         let may_lag = |leader: &EntityId| !voters.contains(leader) || self.needs_room(now);
         match replica.leader().filter(|leader| *leader != self.me && are_gone && may_lag(leader)) {
@@ -451,7 +450,7 @@ impl Replicated {
 
     /// Whether a majority of the voters has said what they hold, and so one of them has named each fold.
     fn has_word_of_majority(&self, replica: &Replica) -> bool {
-        2 * self.witnesses(replica).count() > replica.members().voters().count()
+        is_majority(self.witnesses(replica).count(), replica.members().voters().count())
     }
 
     /// The voters whose word counts. One that is silent may have noted a fold since, and one that has lost its copy has forgotten all.
@@ -478,7 +477,9 @@ impl Replicated {
         let voters = || replica.members().voters();
         let is_awaited = || {
             let said = voters().filter(|it| self.has_said(replica, &it.node));
-            !replica.hears_leader() && 2 * said.count() > voters().count() && !planted!(OldCopiesAwaited)
+            !replica.hears_leader()
+                && is_majority(said.count(), voters().count())
+                && !planted!(OldCopiesAwaited)
         };
         self.mending.is_renewed && self.cannot_trim(now)
             || self.stays_full(now) && self.needs_room(now) && is_awaited()

@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use super::super::quorum::is_majority;
 use super::{Other, Phase, Replicated, Told};
 use crate::replica::message::Message;
 use crate::replica::{Member, Replica};
@@ -87,6 +88,6 @@ impl Replicated {
         let is_known = |it: &&Member| replica.is_leader() || it.node == self.me || replica.hears(&it.node);
         let voters = || replica.members().voters();
         let unable = voters().filter(is_known).filter(|voter| !self.takes_records(replica, voter)).count();
-        unable > 0 && 2 * unable >= voters().count()
+        unable > 0 && !is_majority(voters().count() - unable, voters().count())
     }
 }

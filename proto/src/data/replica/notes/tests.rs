@@ -1,6 +1,7 @@
 //! Every order in which three voters open and forget one fold, within small limits.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use super::*;
