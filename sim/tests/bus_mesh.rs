@@ -78,7 +78,7 @@ impl Writer {
 
     fn told(&mut self, event: &Event) {
         match event {
-            Event::Acked { link, upto } if *link == self.link << 8 | self.node as u64 => {
+            Event::Acked { link, upto, .. } if *link == self.link << 8 | self.node as u64 => {
                 assert!(*upto <= self.sent && *upto >= self.acked, "{upto} of {}", self.sent);
                 self.acked = *upto;
             }

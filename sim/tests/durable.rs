@@ -69,7 +69,7 @@ impl Writer {
 
     fn told(&mut self, event: &Event) {
         match event {
-            Event::Acked { link, upto } if *link == self.link => self.acked = *upto,
+            Event::Acked { link, upto, .. } if *link == self.link => self.acked = *upto,
             Event::Broken { link, .. } if *link == self.link => self.up = false,
             _ => {}
         }

@@ -628,8 +628,7 @@ impl Adapter for MeshAdapter {
                 // One that does not answer is not kept: the mesh may name another one by the next attempt.
                 self.set_log(None);
                 let host = self.find_host(PATIENCE.min(setup.patience)).await?;
-                self.greet(&host).await?;
-                self.set_host(host);
+                self.set_host(self.greet_any(host).await?);
                 return Ok(());
             }
             let answers = self.greet_all().await;
@@ -663,7 +662,7 @@ impl Adapter for MeshAdapter {
             if self.found && host.entity != self.mesh.id() && self.mesh.mesh_id().root().is_some() {
                 ports.tell(Command::Doubt { link });
             }
-            let member = self.linked(host.entity, read.entity);
+            let member = self.linked(shard, host.entity, read.entity);
             let acks = Mutex::new(next(Acks { feed, member: member.clone().map(|it| (it, self.changes())) }));
             Ok(Box::new(MeshLink { ports, link, part, member, acks }) as Box<dyn Link>)
         })
@@ -816,8 +815,10 @@ impl Link for MeshLink {
         *acks = next(heard);
         Poll::Ready(match event {
             _ if missed > 0 => Err(AdapterError::Protocol(format!("{missed} acknowledgements too many"))),
-            Some(Event::Acked { upto, .. }) => {
-                self.member.iter().for_each(|member| member.has_taken());
+            Some(Event::Acked { upto, end, .. }) => {
+                if let Some((member, end)) = self.member.as_ref().zip(end) {
+                    member.has_taken(end);
+                }
                 Ok(Ack { upto })
             }
             Some(Event::Broken { why, .. }) => Err(failed(why).for_now()),

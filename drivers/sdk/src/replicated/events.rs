@@ -244,6 +244,14 @@ impl ReplicatedLog {
         mesh.marks(offers, name).iter().any(|it| it.id != mesh.id() && !it.mark.is_namesake(mark))
     }
 
+    /// Whether another member serves this name of the bus as a channel, or the other way round. The two would have each other's events.
+    fn has_namesake(&self, mesh: &Mesh, offers: &Arc<Offers>, name: &str) -> bool {
+        let kinds = [&mesh.inner.channels, &mesh.inner.keeps];
+        let other =
+            kinds.into_iter().filter(|it| !Arc::ptr_eq(it, offers) && !net_proto::planted!(KindsMixed));
+        other.flat_map(|it| mesh.servers_of(it, name, self.mark())).any(|it| it.id != mesh.id())
+    }
+
     /// Has the plane keep a name for this log.
     async fn keeper(
         &self,
@@ -292,6 +300,9 @@ impl ReplicatedLog {
         name: &str,
         hosting: Hosting,
     ) -> Result<InLog, Option<Why>> {
+        if self.has_namesake(mesh, offers, name) {
+            return Err(Some(Why::Exists));
+        }
         let checkpoint = Checkpoint::of(self, &Image::fold(name), &hosting);
         // First, so that it is not forgotten meanwhile.
         let handle = self.shelf().ok_or(Some(Why::Disk))?.handle(&Image::fold(name));

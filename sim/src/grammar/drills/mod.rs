@@ -486,6 +486,9 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a copy opens under a leader that has been replaced", deposed::reopened),
     ("a caller waits at a member that misses its record", appends::doubted_call),
     ("a channel opens again at a member that lags", events::opened_behind),
+    ("the member at which a bus has flushed is gone, and the next one lags", outdated::flushed),
+    ("a bus is built just as its nearest member is gone", outdated::built),
+    ("a channel has the name of a bus", outdated::namesake),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

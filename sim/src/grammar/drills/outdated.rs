@@ -1,14 +1,15 @@
 //! A lane, a batch or a call is under way, and what held when it began holds no more.
 
-use net_proto::bus::mesh::Hosting;
+use net_proto::bus::mesh::{Hosting, Why};
 use net_proto::time::Duration;
 use net_sdk::call::Cause;
 use net_sdk::fold::Fold;
-use net_sdk::net::{EventHost, Item, SdkError};
-use net_sdk::{Guard, Net, RemoteState, Right, rt};
+use net_sdk::net::{EventHost, Item, PollRequest, SdkError};
+use net_sdk::{ChannelError, Guard, Net, RemoteState, Right, rt};
 
 use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::{Kind, OLD, Tally};
+use crate::LinkConfig;
 use crate::grammar::visitor::tries;
 use crate::grammar::work::ms;
 use crate::sometimes;
@@ -250,4 +251,93 @@ pub(super) fn state(crew: &mut Crew) -> Outcome {
         crew.equal(&format!("rights: whether {node} is given a state"), is_given.is_some(), is_member)?;
     }
     Ok(())
+}
+
+/// The member that is left lags, but not for so long that it says so. The bus polls there, or has a subscription that ends with it.
+pub(super) fn flushed(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.world.set_links(DESK, 2, &LinkConfig::delay(ms(30)));
+    let (near, _far, mesh) = (hosts(crew, 1)?, hosts(crew, 2)?, crew.mesh(DESK)?);
+    crew.world.run_for(WATCH)?;
+    let bus = crew.does(DESK, "bus: one is built", async move {
+        Net::builder().shards(1).mesh(&mesh, BUS, []).build().await
+    })?;
+    crew.folder(2, RECORDS).stall();
+    let its = bus.clone();
+    crew.does(DESK, "bus: an event is flushed", async move {
+        its.emit_to(0, [7u8])?;
+        its.flush().await
+    })?;
+    crew.on(1, "error: a machine runs", async move { drop(near) })?;
+    crew.world.run_for(ms(600))?;
+    let polls = crew.case([true, false]);
+    let found = crew.has_begun(DESK, async move {
+        if polls {
+            return loop {
+                let page = bus.poll(PollRequest::default()).await?;
+                if !page.events.is_empty() || !page.has_more {
+                    break Ok(page.events.len());
+                }
+            };
+        }
+        let (mut items, mut count) = (bus.subscribe().await?, 0);
+        let _closed = rt::spawn(async move { bus.shutdown().await });
+        while let Some(item) = items.next().await {
+            count += usize::from(matches!(item, Ok(Item::Event(_))));
+        }
+        Ok::<_, SdkError>(count)
+    })?;
+    crew.world.run_for(ms(1_200))?;
+    crew.folder(2, RECORDS).go_on();
+    let count = crew.succeeds("bus: it reads at another member", &found)?;
+    crew.equal("bus: it finds what it has flushed", count, 1)
+}
+
+/// The mesh still shows that one, which has lost its power or closed the name.
+pub(super) fn built(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    [2, 3].into_iter().for_each(|node| crew.world.set_links(DESK, node, &LinkConfig::delay(ms(30))));
+    let (near, _far, mesh) = (hosts(crew, 1)?, [hosts(crew, 2)?, hosts(crew, 3)?], crew.mesh(DESK)?);
+    crew.world.run_for(2 * WATCH)?;
+    if crew.case([true, false]) {
+        crew.kills(1);
+    } else {
+        crew.on(1, "error: a machine runs", async move { drop(near) })?;
+    }
+    crew.does(DESK, "bus: one is built while a member serves", async move {
+        let bus = Net::builder().shards(1).mesh(&mesh, BUS, []).build().await?;
+        bus.emit_to(0, [7u8])?;
+        bus.flush().await.map(drop)
+    })
+}
+
+/// It does not open beside that. Behind it, its workers are not held up by the events of the bus, whichever names they want.
+pub(super) fn namesake(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (host, mesh, wanted) = (hosts(crew, 1)?, crew.mesh(DESK)?, crew.case([BUS, "*"]));
+    let its = mesh.clone();
+    crew.does(DESK, "bus: an event is flushed", async move {
+        let bus = Net::builder().shards(1).mesh(&its, BUS, []).build().await?;
+        bus.emit_to(0, [7u8])?;
+        bus.flush().await.map(drop)
+    })?;
+    crew.world.run_for(WATCH)?;
+    let call = crew.mesh(2)?.channel(BUS).on(&crew.log(2)).open();
+    crew.fails(2, "events: a name is of one kind", call, |why| {
+        matches!(why, ChannelError::Open { why: Why::Exists, .. })
+    })?;
+    crew.on(1, "error: a machine runs", async move { drop(host) })?;
+    crew.world.run_for(WATCH)?;
+    let call = crew.mesh(2)?.channel(BUS).on(&crew.log(2)).open();
+    let _channel = crew.does(2, "events: a channel opens, and stores a job", async move {
+        let channel = call.await?;
+        channel.publish_bytes(BUS, vec![8])?;
+        channel.stored().await.map(|_| channel)
+    })?;
+    let job = crew.does(DESK, "jobs: a worker gets one", async move {
+        let mut jobs = mesh.subscribe(wanted).group("workers").await?;
+        Ok::<_, ChannelError>(jobs.next().await.map(|job| job.bytes.to_vec()))
+    })?;
+    crew.equal("jobs: it is that of the channel", job, Some(vec![8]))
 }

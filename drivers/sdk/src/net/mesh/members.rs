@@ -48,6 +48,7 @@ pub(super) struct Linked {
     mesh: Mesh,
     name: String,
     log: Mark,
+    shard: Shard,
     to: EntityId,
     /// The one that was read when it was opened, and the one that is now.
     read: EntityId,
@@ -62,9 +63,9 @@ impl Linked {
         is_gone(&all, self.to) || self.read != self.to && has(&all, self.read)
     }
 
-    /// It has acknowledged events.
-    pub fn has_taken(&self) {
-        self.own.is_at(self.to);
+    /// It has acknowledged events, of which none is behind this position.
+    pub fn has_taken(&self, end: Position) {
+        self.own.note(self.shard, end, self.to);
     }
 
     fn reads(&self, member: EntityId) -> bool {
@@ -92,6 +93,18 @@ impl MeshAdapter {
         self.looks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// This host if it answers; else another member that does. The mesh shows one that has died for some seconds.
+    pub(super) async fn greet_any(&self, mut host: Ticket) -> Result<Ticket, AdapterError> {
+        let mut tried = Vec::new();
+        while let Err(why) = self.greet(&host).await {
+            tried.push(host.entity);
+            let goes_on = may_come(&why) && !net_proto::planted!(NearestOnly);
+            let others = self.members().into_iter().filter(|it| goes_on && !tried.contains(&it.id));
+            host = places::by_id(timely(others.collect()).first().ok_or(why)?.id);
+        }
+        Ok(host)
+    }
+
     /// Where to write while this host is read.
     pub(super) fn writer_beside(&self, read: &Ticket) -> Ticket {
         let all = self.members();
@@ -101,9 +114,9 @@ impl MeshAdapter {
         turn.map_or_else(|| read.clone(), |turn| places::by_id(others[turn].id))
     }
 
-    pub(super) fn linked(&self, to: EntityId, read: EntityId) -> Option<Arc<Linked>> {
+    pub(super) fn linked(&self, shard: Shard, to: EntityId, read: EntityId) -> Option<Arc<Linked>> {
         let (mesh, name, hosts) = (self.mesh.clone(), self.name.clone(), self.hosts.clone());
-        Some(Arc::new(Linked { mesh, name, log: self.log()?, to, read, hosts, own: self.own.clone() }))
+        Some(Arc::new(Linked { mesh, name, log: self.log()?, shard, to, read, hosts, own: self.own.clone() }))
     }
 
     /// As [`Self::read_nearby`], [at any member](Self::at_any).

@@ -124,8 +124,8 @@ impl Client {
     /// The events of a link are kept up to this one, and no frame says so. That is told once for runs that follow each other.
     pub fn kept(&mut self, link: u64, upto: u64) {
         match self.events.back_mut() {
-            Some(Event::Acked { link: of, upto: told }) if *of == link => *told = upto,
-            _ => self.events.push_back(Event::Acked { link, upto }),
+            Some(Event::Acked { link: of, upto: told, .. }) if *of == link => *told = upto,
+            _ => self.events.push_back(Event::Acked { link, upto, end: None }),
         }
     }
 
@@ -239,9 +239,9 @@ impl Client {
         let Some(route) = self.ways.get(&way).or_else(|| self.loose.get(&way)) else { return true };
         let ours = |call: &Call| call.route == *route;
         match frame {
-            Some(Frame::Appended { link, upto }) => {
+            Some(Frame::Appended { link, upto, end }) => {
                 if self.links.get(&link) == Some(route) {
-                    self.events.push_back(Event::Acked { link, upto });
+                    self.events.push_back(Event::Acked { link, upto, end });
                 }
             }
             Some(Frame::Failed { link, why }) => {

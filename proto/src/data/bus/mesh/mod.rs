@@ -61,7 +61,7 @@ const LOOKS: usize = 4096;
 /// and at least so much.
 const LEAST_LOOKS: usize = 16;
 /// First byte of a lane's head.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 /// Second byte of that on which a keeper sends what may get lost. The others are roles.
 const LOOSE: u8 = 3;
 /// Bytes of events in one message there: it fits into a datagram, so that no more is lost with one.
@@ -311,6 +311,8 @@ pub enum Event {
         link: u64,
         /// Number of the last event.
         upto: u64,
+        /// Of a name in a replicated log: where the shard of that event has come to.
+        end: Option<Position>,
     },
     /// The link is over. What was not acknowledged may be kept or not.
     Broken {

@@ -789,7 +789,7 @@ impl Serving {
                 match appended {
                     Ok(Some(any)) => {
                         written = any.then_some(shard);
-                        served.links.insert((link, false), Frame::Appended { link, upto });
+                        served.links.insert((link, false), Frame::Appended { link, upto, end: None });
                     }
                     Ok(None) => {}
                     Err(why) => _ = served.links.insert((link, true), Frame::Failed { link, why }),

@@ -625,10 +625,12 @@ impl Store {
 
     /// Position of the newest event of each shard that has, or had, any.
     pub fn ends(&self) -> Vec<(Shard, Position)> {
-        self.shards
-            .iter()
-            .map(|(shard, kept)| (*shard, self.anchored(*shard, self.at(kept.next - 1))))
-            .collect()
+        self.shards.keys().filter_map(|shard| Some((*shard, self.end(*shard)?))).collect()
+    }
+
+    /// The same of one.
+    pub fn end(&self, shard: Shard) -> Option<Position> {
+        self.shards.get(&shard).map(|kept| self.anchored(shard, self.at(kept.next - 1)))
     }
 
     pub fn counts(&self) -> Counts {

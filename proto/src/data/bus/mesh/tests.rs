@@ -254,9 +254,12 @@ fn what_a_node_writes_to_its_own_memory_is_kept_at_once_and_in_order() {
     plane.command(Instant::ZERO, host(1));
     write(&mut plane, me, 1, 10);
     plane.drain(&mut line);
-    assert_eq!(told(&mut plane).last(), Some(&Event::Acked { link: 9, upto: 1 }));
+    assert_eq!(told(&mut plane).last(), Some(&Event::Acked { link: 9, upto: 1, end: None }));
     (2..=3).for_each(|seq| write(&mut plane, me, seq, 10));
-    assert_eq!((kept(&plane), told(&mut plane)), (Some(3), vec![Event::Acked { link: 9, upto: 3 }]));
+    assert_eq!(
+        (kept(&plane), told(&mut plane)),
+        (Some(3), vec![Event::Acked { link: 9, upto: 3, end: None }])
+    );
     assert_eq!(plane.poll_timeout(), None, "nothing is left to do");
 
     // Another link names a shard that is not there.

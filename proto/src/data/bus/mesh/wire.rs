@@ -120,6 +120,8 @@ pub enum Frame {
         link: u64,
         /// Number of the last event.
         upto: u64,
+        /// Of a name in a replicated log: where its shard has come to. A member that has this position has the event, too.
+        end: Option<Position>,
     },
     /// The link is over.
     Failed {
@@ -265,9 +267,9 @@ pub enum Why {
     /// A reader stands where nothing was written yet.
     #[error("the cursor lies ahead of the events")]
     Ahead,
-    /// The name is in use on this node, or by another replicated log.
+    /// The name is in use on this node, or by another replicated log; or in the same one, there as a channel and here for a bus, or the other way round.
     #[error(
-        "this node, or another replicated log, keeps events of this name already: close that first, or take another name"
+        "this node, or a replicated log, keeps other events of this name already: close that first, or take another name"
     )]
     Exists,
     /// The other side broke the protocol.
@@ -528,7 +530,7 @@ impl Frame {
     pub fn size(&self) -> usize {
         1 + match self {
             Self::Append { run, .. } => 8 + 2 + 8 + run.size(),
-            Self::Appended { .. } => 16,
+            Self::Appended { end, .. } => 16 + end.map_or(0, |_| POSITION),
             Self::Failed { .. } | Self::Refused { .. } => 9,
             Self::Read { from, names, .. } => {
                 let stands: usize = from.iter().map(|(_, stand)| 2 + stand.size()).sum();
@@ -562,7 +564,10 @@ impl Wire for Frame {
         let (link, call) = (number, number);
         Ok(match kind {
             APPEND => Self::Append { link, shard: shard(r)?, first: r.u64("first")?, run: Run::decode(r)? },
-            APPENDED => Self::Appended { link, upto: r.u64("upto")? },
+            APPENDED => {
+                let upto = r.u64("upto")?;
+                Self::Appended { link, upto, end: (!r.is_empty()).then(|| position(r)).transpose()? }
+            }
             FAILED => Self::Failed { link, why: Why::decode(r)? },
             READ => Self::Read {
                 call,
@@ -627,9 +632,10 @@ impl Wire for Frame {
                 w.u64(*first)?;
                 run.encode(w)
             }
-            Self::Appended { link, upto } => {
+            Self::Appended { link, upto, end } => {
                 head(w, APPENDED, *link)?;
-                w.u64(*upto)
+                w.u64(*upto)?;
+                end.map_or(Ok(()), |end| put_position(w, end))
             }
             Self::Failed { link, why } => {
                 head(w, FAILED, *link)?;

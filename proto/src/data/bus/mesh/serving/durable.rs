@@ -446,7 +446,7 @@ impl Serving {
             wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
         }
         let Some(writer) = taken.writer else { return };
-        self.answer(writer, None);
+        self.answer(writer, Ok(None));
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         let dealt = shelf.shards.get(&shard).map_or(0, |disk| disk.dealt);
         let mut done = Vec::new();
@@ -473,18 +473,18 @@ impl Serving {
         self.disks.unflushed.extend(flushes);
         let lost: Vec<Taken> = shelf.shards.get_mut(&shard).into_iter().flat_map(Disk::give_up).collect();
         for writer in lost.into_iter().filter_map(|taken| taken.writer) {
-            self.answer(writer, Some(Why::Disk));
+            self.answer(writer, Err(Why::Disk));
         }
     }
 
-    /// Tells a writer what became of its events.
-    pub(super) fn answer(&mut self, writer: Writer, why: Option<Why>) {
+    /// Tells a writer what became of its events: they are kept, perhaps not behind a position, or they are refused.
+    pub(super) fn answer(&mut self, writer: Writer, outcome: Result<Option<Position>, Why>) {
         let Writer { way, link, upto, .. } = writer;
-        self.disks.dealt.push((writer, why.is_none()));
+        self.disks.dealt.push((writer, outcome.is_ok()));
         let Some(served) = self.ways.get_mut(&way) else { return };
-        let (is_over, frame) = match why {
-            None => (false, Frame::Appended { link, upto }),
-            Some(why) => (true, Frame::Failed { link, why }),
+        let (is_over, frame) = match outcome {
+            Ok(end) => (false, Frame::Appended { link, upto, end }),
+            Err(why) => (true, Frame::Failed { link, why }),
         };
         served.links.insert((link, is_over), frame);
         self.busy.insert(way);

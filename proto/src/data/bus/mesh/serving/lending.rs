@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use super::super::group::{Aside, Groups, Turn};
 use super::super::store::{Found, Place, Store};
 use super::super::wire::{Frame, Stand, Until, Why, Work, cost};
+use super::rights::within;
 use super::{Asked, Logs, MAX_ASKS, Next, Served, Serving, Waiting, Way, wake};
 use crate::bus::Shard;
 use crate::identity::EntityId;
@@ -65,6 +66,13 @@ pub(super) fn as_read(frame: Frame) -> (Frame, Option<Member>) {
         }
         frame => (frame, None),
     }
+}
+
+/// The names that a group wants, as far as a log may have them. A worker would drop other events, as those that a bus has left in a log
+/// of the same name, and be lent them for ever.
+fn of_log(log: &str, names: &[String]) -> Vec<String> {
+    let names = names.iter().map(|name| within(log, name)).chain(names.is_empty().then_some(log));
+    names.map(String::from).collect()
 }
 
 /// Events from this one on that a group wants.
@@ -131,7 +139,7 @@ impl Asked {
         }
         if most > 0 {
             let bytes = usize::try_from(self.bytes).unwrap_or(0).min(part).max(1);
-            let found = look(store, next, &self.names, (most, bytes), looks);
+            let found = look(store, next, &of_log(topic, &self.names), (most, bytes), looks);
             if is_new {
                 groups.passed(id, found.next);
             }

@@ -236,8 +236,8 @@ struct Logged {
     records: VecDeque<Bytes>,
     /// and how many of those leave before there are new notes of groups.
     noted: usize,
-    /// Who waits for each entry that has not come out of the log, in order, and the bytes of those.
-    waiting: VecDeque<(Waiter, Bytes)>,
+    /// Who waits for each entry that has not come out of the log, in order; and the bytes of those.
+    waiting: VecDeque<(Waiter, Shard, Bytes)>,
     bytes: usize,
     lending: Lending,
 }
@@ -272,16 +272,16 @@ impl Own {
 
 impl Logged {
     /// The entry with the next number is to be appended.
-    fn submit(&mut self, waiter: Waiter, record: Bytes) {
+    fn submit(&mut self, waiter: Waiter, shard: Shard, record: Bytes) {
         (self.bytes, self.next) = (self.bytes + record.len() + EACH, self.next.wrapping_add(1));
         self.records.push_back(record.clone());
-        self.waiting.push_back((waiter, record));
+        self.waiting.push_back((waiter, shard, record));
     }
 
     /// All who wait, in order. They do so no longer.
     fn give_up(&mut self) -> Vec<Waiter> {
         let held = mem::take(&mut self.own.held).into_iter().map(|(waiter, _)| waiter);
-        mem::take(&mut self.waiting).into_iter().map(|(waiter, _)| waiter).chain(held).collect()
+        mem::take(&mut self.waiting).into_iter().map(|(waiter, ..)| waiter).chain(held).collect()
     }
 
     /// The answer to [`Keeping::Collect`], if it is time for that.
@@ -387,11 +387,11 @@ impl Serving {
                 if let Some(no) = bar {
                     return held
                         .into_iter()
-                        .for_each(|(waiter, _)| self.answer(waiter, Some(Why::NoGrant(no))));
+                        .for_each(|(waiter, _)| self.answer(waiter, Err(Why::NoGrant(no))));
                 }
                 for (waiter, entry) in held {
-                    let record = Entry { keeper: logged.next, ..entry }.to_vec();
-                    logged.submit(waiter, record.into());
+                    let entry = Entry { keeper: logged.next, ..entry };
+                    logged.submit(waiter, entry.shard, entry.to_vec().into());
                 }
             }
             Keeping::Watch { answer } => logged.own.watcher = Some(answer),
@@ -418,7 +418,7 @@ impl Serving {
             Keeping::Fail => {
                 (logged.has_failed, logged.records, logged.bytes) = (true, VecDeque::new(), 0);
                 for waiter in logged.give_up() {
-                    self.answer(waiter, Some(Why::Disk));
+                    self.answer(waiter, Err(Why::Disk));
                 }
                 self.send_away(&name);
             }
@@ -438,8 +438,12 @@ impl Serving {
             wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
         }
         // They may have been among those, and would never come out. What is there twice is kept once.
-        for (_, record) in logged.waiting.iter().rev() {
+        logged.records.retain(|record| !record.starts_with(&MAGIC));
+        for (.., record) in logged.waiting.iter().rev() {
             logged.records.push_front(record.clone());
+        }
+        if logged.noted > 0 {
+            logged.noted = logged.records.len();
         }
         self.lent_by_now(name, groups);
     }
@@ -461,7 +465,7 @@ impl Serving {
         let Logged { call, mut records, mut lending, .. } = logged;
         records.extend(lending.notes(name));
         self.logs.told.push_back(Event::Records { call, records: records.into(), is_last: true });
-        waiting.into_iter().for_each(|waiter| self.answer(waiter, Some(Why::NoTopic)));
+        waiting.into_iter().for_each(|waiter| self.answer(waiter, Err(Why::NoTopic)));
     }
 
     /// Deals with a frame if that is other here than for other names. Whether it then waits for the log.
@@ -499,7 +503,7 @@ impl Serving {
         if is_held {
             logged.own.held.push((waiter, entry));
         } else {
-            logged.submit(waiter, record);
+            logged.submit(waiter, shard, record);
         }
         Some(true)
     }
@@ -513,8 +517,7 @@ impl Serving {
         let why = taken.as_ref().err().copied();
         if let Ok(Some(new)) = taken {
             if is_old {
-                let end = topic.store.ends().into_iter().find(|(of, _)| *of == shard);
-                let first = end.map_or(1, |(_, end)| end.minor + 1);
+                let first = topic.store.end(shard).map_or(1, |end| end.minor + 1);
                 topic.store.restore(now, self.disks.unix(now), shard, (first, new));
             } else {
                 topic.store.keep(now, shard, new);
@@ -527,10 +530,12 @@ impl Serving {
         if before >= waiting {
             return;
         }
-        let done: Vec<(Waiter, Bytes)> = logged.waiting.drain(..=before as usize).collect();
-        logged.bytes -= done.iter().map(|(_, record)| record.len() + EACH).sum::<usize>();
-        for ((waiter, _), n) in done.into_iter().zip(0u64..) {
-            self.answer(waiter, why.filter(|_| n == before));
+        let done = logged.waiting.drain(..=before as usize).map(|(waiter, shard, record)| {
+            logged.bytes -= record.len() + EACH;
+            (waiter, topic.store.end(shard).filter(|_| !planted!(EndUnsaid)))
+        });
+        for ((waiter, end), n) in Vec::from_iter(done).into_iter().zip(0u64..) {
+            self.answer(waiter, why.filter(|_| n == before).map_or(Ok(end), Err));
         }
     }
 }
@@ -540,10 +545,12 @@ mod tests {
     use super::super::super::PART;
     use super::super::{Stand, Until};
     use super::*;
+    use crate::bus::Position;
     use crate::vectors::{check, hex};
 
     const NOW: Instant = Instant::ZERO;
     const WAY: Way = Way::Local(1);
+    const APPENDED: Frame = Frame::Appended { link: 3, upto: 1, end: Some(Position::new(5, 1)) };
 
     fn member(keeper: u64) -> Serving {
         let mut serving = Serving::new(keeper);
@@ -577,7 +584,7 @@ mod tests {
                 tell(&mut serving, Keeping::Keep { record: records[0].clone(), is_old: false });
             }
             let failed = bar.map(|no| Frame::Failed { link: 3, why: Why::NoGrant(no) });
-            assert_eq!(serving.poll(now, WAY, PART), failed.or(Some(Frame::Appended { link: 3, upto: 1 })));
+            assert_eq!(serving.poll(now, WAY, PART), failed.or(Some(APPENDED)));
             assert_eq!(tell(&mut serving, Keeping::Watch { answer: 4 }), None);
         }
     }
@@ -605,10 +612,7 @@ mod tests {
                     "plant".into(),
                     Keeping::Keep { record: record.clone(), is_old: false },
                 );
-                assert_eq!(
-                    member.poll(NOW, WAY, PART),
-                    (n == own).then_some(Frame::Appended { link: 3, upto: 1 })
-                );
+                assert_eq!(member.poll(NOW, WAY, PART), (n == own).then_some(APPENDED));
             }
             assert_eq!(member.counts("plant").map(|counts| (counts.events, counts.duplicates)), Some((1, 1)));
         }
@@ -636,8 +640,23 @@ mod tests {
             panic!("once more")
         };
         tell(&mut behind, keep(&records));
-        assert_eq!(behind.poll(NOW, WAY, PART), Some(Frame::Appended { link: 3, upto: 1 }));
+        assert_eq!(behind.poll(NOW, WAY, PART), Some(APPENDED));
         assert_eq!(behind.counts("plant").map(|counts| (counts.events, counts.duplicates)), Some((1, 1)));
+    }
+
+    #[test]
+    fn an_entry_that_has_not_left_is_appended_once_however_often_its_member_leaps() {
+        let (mut serving, [entry, ..]) = (member(1), Entry::samples());
+        serving.received(NOW, WAY, Some(Frame::Append { link: 3, shard: 0, first: 1, run: entry.run }));
+        let mut tell = |what: Keeping| {
+            serving.keeping(NOW, 1, "plant".into(), what);
+            serving.poll_logs()
+        };
+        let Some(Event::Image { image: Some(image), .. }) = tell(Keeping::Show { answer: 2 }) else {
+            panic!("it keeps the name")
+        };
+        (0..2).for_each(|_| _ = tell(Keeping::Restore(image.clone())));
+        assert!(matches!(tell(Keeping::Collect), Some(Event::Records { records, .. }) if records.len() == 1));
     }
 
     #[test]

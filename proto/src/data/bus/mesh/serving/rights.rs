@@ -13,7 +13,7 @@ use crate::statement::Micros;
 use crate::time::{Duration, Instant};
 
 /// What somebody must be allowed to read who asks a log for a name or pattern: no more than all of the log.
-fn within<'a>(log: &'a str, name: &'a str) -> &'a str {
+pub(super) fn within<'a>(log: &'a str, name: &'a str) -> &'a str {
     if covers(name, log) { log } else { name }
 }
 

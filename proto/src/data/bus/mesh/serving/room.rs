@@ -117,7 +117,10 @@ mod tests {
         let way = open(&mut serving, 8, 2);
         write(&mut serving, way, 1);
         let told = serving.poll(Instant::ZERO, way, PART);
-        assert_eq!((told, serving.poll_close(way)), (Some(Frame::Appended { link: 1, upto: 1 }), None));
+        assert_eq!(
+            (told, serving.poll_close(way)),
+            (Some(Frame::Appended { link: 1, upto: 1, end: None }), None)
+        );
         // Nor is itself, once it has heard what waits.
         let way = Way::Lane(forge::lane(0, 0, KIND));
         while serving.poll(Instant::ZERO, way, PART).is_some() {}

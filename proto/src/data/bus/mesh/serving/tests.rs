@@ -44,13 +44,13 @@ fn thousands_of_links_learn_what_became_of_them() {
         }
     }
     let first = serving.poll(NOW, WRITE, PART).expect("an answer");
-    assert_eq!(first, Frame::Appended { link: 1, upto: 3 });
+    assert_eq!(first, Frame::Appended { link: 1, upto: 3, end: None });
     append(&mut serving, (1, 1), 4..5, b"x");
     serving.unpoll(WRITE, first);
     let mut told = BTreeMap::new();
     while let Some(frame) = serving.poll(NOW, WRITE, PART) {
         let before = match frame {
-            Frame::Appended { link, upto } => told.insert(link, Ok(upto)),
+            Frame::Appended { link, upto, .. } => told.insert(link, Ok(upto)),
             Frame::Failed { link, why } => told.insert(link, Err(why)),
             other => panic!("{other:?}"),
         };

@@ -20,7 +20,7 @@ pub fn samples() -> Vec<Frame> {
     let at = Position::new(4, 17);
     alloc::vec![
         Frame::Append { link: 1 << 32, shard: 1, first: 9, run: run.clone() },
-        Frame::Appended { link: 1 << 32, upto: 11 },
+        Frame::Appended { link: 1 << 32, upto: 11, end: None },
         Frame::Failed { link: 2, why: Why::Limit },
         Frame::Read {
             call: 3,
@@ -71,5 +71,6 @@ pub fn samples() -> Vec<Frame> {
         Frame::Took { call: 8, group: 3, event: 17, anchor: 906, lent: 1, work: Work::Done },
         Frame::Took { call: 9, group: 3, event: 17, anchor: 906, lent: 1, work: Work::Later(1_500_000) },
         Frame::Took { call: 0, group: 3, event: 17, anchor: 906, lent: 1, work: Work::GoesOn },
+        Frame::Appended { link: 1 << 32, upto: 11, end: Some(at) },
     ]
 }

@@ -37,9 +37,13 @@ fn join(serving: &mut Serving, way: Way) {
 }
 
 fn publish(serving: &mut Serving, seqs: core::ops::Range<u64>) {
+    publish_as(serving, "jobs", seqs);
+}
+
+fn publish_as(serving: &mut Serving, name: &str, seqs: core::ops::Range<u64>) {
     for seq in seqs {
         let id = EventId { producer: ProducerId(1), incarnation: 1, shard: SHARD, seq };
-        let mut run = RunBuilder::new(id, 0);
+        let mut run = RunBuilder::new(id, 0).named(name);
         assert!(run.push(id, 0, &seq.to_le_bytes()));
         let append = Frame::Append { link: 1, shard: SHARD, first: seq, run: run.finish() };
         serving.received(NOW, WRITE, Some(append));
@@ -60,6 +64,14 @@ fn lent(serving: &mut Serving, now: Instant, way: Way) -> Vec<(u64, u32)> {
 
 fn say(serving: &mut Serving, now: Instant, way: Way, (event, lent): (u64, u32), work: Work) {
     serving.received(now, way, Some(Frame::Took { call: 0, group: GROUP, event, anchor: 0, lent, work }));
+}
+
+#[test]
+fn what_a_bus_has_left_in_the_log_is_no_job() {
+    let mut serving = keeper(100);
+    publish_as(&mut serving, "", 1..2);
+    publish(&mut serving, 2..3);
+    assert_eq!(lent(&mut serving, NOW, ONE), [(2, 1)]);
 }
 
 #[test]
