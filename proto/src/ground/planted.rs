@@ -308,6 +308,7 @@ bugs! {
     EndUnsaid: "a member does not tell a bus where its events are, which then misses them at one that lags",
     NearestOnly: "a bus is not built while its nearest member does not answer",
     KindsMixed: "a channel opens on a log while another member serves its name to buses",
+    OpeningRead: "a bus on a member reads a name there that has not read its log yet",
     SkippedUntold: "a caller without a copy is not told which records a snapshot lacks",
     NeverHealed: "a state stays without records though another member has one with them open",
     HealedAtCost: "a state gives up a record that was lost after the snapshot from which it heals",

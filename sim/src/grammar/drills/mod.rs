@@ -489,6 +489,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the member at which a bus has flushed is gone, and the next one lags", outdated::flushed),
     ("a bus is built just as its nearest member is gone", outdated::built),
     ("a channel has the name of a bus", outdated::namesake),
+    ("a bus reads at its own node while the name opens there", outdated::opening),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -341,3 +341,35 @@ pub(super) fn namesake(crew: &mut Crew) -> Outcome {
     })?;
     crew.equal("jobs: it is that of the channel", job, Some(vec![8]))
 }
+
+/// It would take the events that the member has read so far for all.
+pub(super) fn opening(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (host, mesh, log) = (hosts(crew, 1)?, crew.mesh(1)?, crew.log(1));
+    let its = mesh.clone();
+    let bus = crew.does(1, "bus: an event is flushed", async move {
+        let bus = Net::builder().shards(1).mesh(&its, BUS, []).build().await?;
+        bus.emit_to(0, [7u8])?;
+        bus.flush().await?;
+        drop(host);
+        Ok::<_, SdkError>(bus)
+    })?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.folder(1, RECORDS).stall();
+    let opens = crew.has_begun(1, async move { mesh.host_events_on(&log, BUS, Hosting::default()).await })?;
+    crew.world.run_for(ms(100))?;
+    let poll = |bus: Net| async move {
+        bus.poll(PollRequest::default()).await.map(|page| (page.events.len(), page.has_more))
+    };
+    let early = crew.begins(1, poll(bus.clone()));
+    crew.world.run_for(ms(400))?;
+    crew.folder(1, RECORDS).go_on();
+    let _host = crew.succeeds("bus: a name opens", &opens)?;
+    let early = crew.ends("bus: a poll ends", &early)?;
+    crew.holds(
+        "bus: no poll says that this was all before it has its event",
+        !matches!(early, Ok((0, false))),
+    )?;
+    let (count, _) = crew.does(1, "bus: it reads when the name is open", poll(bus))?;
+    crew.equal("bus: it finds what it has flushed", count, 1)
+}

@@ -211,7 +211,7 @@ impl MeshAdapter {
     }
 
     /// Waits until a member has all up to these positions.
-    pub(super) async fn reaches(
+    async fn reaches(
         &self,
         member: EntityId,
         upto: &[(Shard, Option<Position>)],
@@ -225,7 +225,7 @@ impl MeshAdapter {
     }
 
     /// Whether it has them now.
-    pub(super) async fn has_reached(
+    async fn has_reached(
         &self,
         member: EntityId,
         upto: &[(Shard, Option<Position>)],

@@ -6,14 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use net_proto::bus::mesh::{Command, Until};
 use net_proto::bus::{Position, Shard};
 use net_shell::bus::adapter::{AdapterError, Page};
 
-use super::MeshAdapter;
-use crate::EntityId;
+use super::{MeshAdapter, PATIENCE};
+use crate::{EntityId, places, rt};
 
 /// So long a read that is not to wait for events does for its member to have those of its own bus.
 const WAIT: Duration = Duration::from_millis(500);
+/// It asks so often meanwhile.
+const AGAIN: Duration = Duration::from_millis(50);
 
 /// By shard: the position behind which a bus has no event that was acknowledged, and a member that is known to have come so far.
 #[derive(Debug, Default)]
@@ -24,12 +27,17 @@ impl Own {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This member has that position.
+    /// This member has acknowledged events. The position may be smaller than the last one: then that was of another history.
     pub fn note(&self, shard: Shard, end: Position, member: EntityId) {
+        self.lock().insert(shard, (end, member));
+    }
+
+    /// This member has these positions, too.
+    fn confirm(&self, ends: &[(Shard, Position)], member: EntityId) {
         let mut own = self.lock();
-        if own.get(&shard).is_none_or(|(known, _)| replaces(end, *known)) {
-            own.insert(shard, (end, member));
-        }
+        own.iter_mut()
+            .filter(|(shard, (end, _))| ends.contains(&(**shard, *end)))
+            .for_each(|(_, it)| it.1 = member);
     }
 
     /// The positions that this member may lack.
@@ -42,11 +50,6 @@ impl Own {
     }
 }
 
-/// Whether a position is as late as another one, or of another time of the name.
-const fn replaces(new: Position, old: Position) -> bool {
-    new.major != old.major || new.minor >= old.minor
-}
-
 impl MeshAdapter {
     /// How far this member has to come to have all events that others have acknowledged.
     fn own_ends(&self, read: EntityId) -> Vec<(Shard, Position)> {
@@ -56,17 +59,29 @@ impl MeshAdapter {
         self.own.beyond(read)
     }
 
+    /// Whether a member lets a reader go on from there: it has those events, or has found out that they are of a history which is not its own.
+    async fn admits(&self, to: EntityId, ends: &[(Shard, Position)]) -> bool {
+        let read = |call| {
+            let from = ends.iter().map(|(shard, end)| (*shard, Some(*end).into())).collect();
+            let (name, names) = (self.name.clone(), Vec::new());
+            Command::Read { call, to, name, events: 1, bytes: 1, until: Until::Now, from, names }
+        };
+        ends.is_empty() || self.ask_this(&places::by_id(to), PATIENCE, read).await.is_ok()
+    }
+
     /// Whether this member has all that the bus has flushed, or gets it in a moment.
     async fn has_own(&self, read: EntityId) -> bool {
-        let ends = self.own_ends(read);
-        let upto: Vec<_> = ends.iter().map(|(shard, end)| (*shard, Some(*end))).collect();
+        let (ends, runtime) = (self.own_ends(read), &*self.mesh.inner.runtime);
         // One answer is waited for, however far away the member is.
-        let has_all = matches!(self.has_reached(read, &upto).await, Ok(true))
-            || matches!(self.within(WAIT, "", self.reaches(read, &upto)).await, Ok(Ok(())));
-        if has_all {
-            ends.into_iter().for_each(|(shard, end)| self.own.note(shard, end, read));
+        let until = runtime.now() + WAIT;
+        while !self.admits(read, &ends).await {
+            if runtime.now() >= until {
+                return false;
+            }
+            rt::sleep_until(runtime, runtime.now() + AGAIN).await;
         }
-        has_all
+        self.own.confirm(&ends, read);
+        true
     }
 
     /// As [`Self::read_any`] without waiting for events. It says that there are more for as long as the member lacks some of this bus.
@@ -75,14 +90,15 @@ impl MeshAdapter {
         from: &[(Shard, Option<Position>)],
         limit: usize,
     ) -> Result<Vec<Page>, AdapterError> {
-        let before = Vec::from_iter(self.own.lock().values().map(|(_, member)| *member));
+        let (asked, holders) = (self.member(), Vec::from_iter(self.own.lock().values().map(|(_, it)| *it)));
         let mut pages = self.read_any(from, limit, Duration::ZERO).await?;
-        let Some(read) = self.member().filter(|read| before.iter().any(|it| it != read)) else {
-            return Ok(pages);
-        };
+        // Another reader may have moved the bus meanwhile.
+        let has_all = |read: &EntityId| holders.iter().all(|it| it == read && asked == Some(*read));
+        let Some(read) = self.member().filter(|read| !has_all(read)) else { return Ok(pages) };
         if pages.iter().all(|page| page.events.is_empty()) && self.has_own(read).await {
+            let asked = self.member();
             pages = self.read_any(from, limit, Duration::ZERO).await?;
-            if self.member() == Some(read) {
+            if [asked, self.member()] == [Some(read); 2] {
                 return Ok(pages);
             }
         }
@@ -101,7 +117,7 @@ impl MeshAdapter {
         let mut ends = BTreeMap::from_iter(self.ends_of(Some(shards)).await?);
         let own = self.member().map(|read| self.own_ends(read)).unwrap_or_default();
         for (shard, own) in own.into_iter().filter(|(shard, _)| shards.contains(shard)) {
-            if ends.get(&shard).is_none_or(|end| !replaces(*end, own)) {
+            if ends.get(&shard).is_none_or(|end| end.major == own.major && *end < own) {
                 ends.insert(shard, own);
             }
         }

@@ -501,7 +501,8 @@ impl Serving {
 
     /// This node itself uses what it keeps.
     pub fn opened_here(&mut self, way: Way, me: EntityId, role: Role, topic: &str) {
-        let close = (!self.topics.contains_key(topic)).then_some(Why::NoTopic);
+        let is_early = role != Role::Write && self.logs.is_opening(topic);
+        let close = (is_early || !self.topics.contains_key(topic)).then_some(Why::NoTopic);
         self.add(way, (None, me), role, topic, close);
     }
 

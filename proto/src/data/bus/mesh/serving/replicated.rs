@@ -225,6 +225,8 @@ struct Logged {
     call: u64,
     /// The number of the next entry.
     next: u64,
+    /// It has been given all that was confirmed before it was kept here.
+    is_open: bool,
     is_served: bool,
     is_late: bool,
     has_failed: bool,
@@ -313,6 +315,11 @@ impl Logs {
         self.all.get(name).is_some_and(|logged| !logged.is_served)
     }
 
+    /// Whether it is not even for readers on this node: they would take what it has so far for all that there is.
+    pub fn is_opening(&self, name: &str) -> bool {
+        self.all.get(name).is_some_and(|logged| !logged.is_open) && !planted!(OpeningRead)
+    }
+
     /// A read was refused, as it is ahead of the events of a name.
     pub fn doubt(&mut self, now: Instant, (name, who): (&str, EntityId), store: &mut Store, asked: &Asked) {
         if !self.has(name) {
@@ -371,6 +378,7 @@ impl Serving {
         }
         let Some(logged) = self.logs.all.get_mut(&name).filter(|logged| logged.call == call) else { return };
         let may_lack_lender = matches!(what, Keeping::Others(_) | Keeping::Serve(true) | Keeping::Restore(_));
+        logged.is_open |= matches!(what, Keeping::Serve(_) | Keeping::Late);
         match what {
             Keeping::Begin { .. } | Keeping::Show { .. } => {}
             Keeping::Collect => logged.is_asked = true,
@@ -662,6 +670,7 @@ mod tests {
     #[test]
     fn a_member_that_ends_does_not_say_that_this_was_all() {
         let (mut serving, way) = (member(1), Way::Local(2));
+        serving.keeping(NOW, 1, "plant".into(), Keeping::Serve(true));
         serving.opened_here(way, EntityId([1; 32]), Role::Read, "plant");
         let (until, from, names) = (Until::Cancelled, alloc::vec![(0, Stand::Oldest)], Vec::new());
         serving.received(
