@@ -115,7 +115,7 @@ impl MeshAdapter {
         shards: &[Shard],
     ) -> Result<Vec<(Shard, Position)>, AdapterError> {
         let mut ends = BTreeMap::from_iter(self.ends_of(Some(shards)).await?);
-        let own = self.member().map(|read| self.own_ends(read)).unwrap_or_default();
+        let own = Vec::from_iter(self.own.lock().iter().map(|(shard, (end, _))| (*shard, *end)));
         for (shard, own) in own.into_iter().filter(|(shard, _)| shards.contains(shard)) {
             if ends.get(&shard).is_none_or(|end| end.major == own.major && *end < own) {
                 ends.insert(shard, own);

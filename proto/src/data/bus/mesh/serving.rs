@@ -64,6 +64,8 @@ struct Served {
     /// What links are to learn: how much of each is kept, then that it is over. They take turns, from behind the last.
     links: BTreeMap<(u64, bool), Frame>,
     last: (u64, bool),
+    /// The newest links that are over. Nothing more of them is taken: what was refused would count as a repetition when it comes again.
+    ended: BTreeSet<u64>,
     /// Calls that are told where shards end, as soon as the lane has room.
     asks: VecDeque<u64>,
     /// Jobs that are done, of which the worker hears when a replicated log has that.
@@ -174,6 +176,13 @@ impl Served {
         let next = self.links.range(behind).next().or_else(|| self.links.first_key_value());
         self.last = *next?.0;
         self.links.remove(&self.last)
+    }
+
+    fn end_link(&mut self, link: u64, why: Why) {
+        self.links.insert((link, true), Frame::Failed { link, why });
+        if self.ended.insert(link) && self.ended.len() > MAX_OUT {
+            self.ended.pop_first();
+        }
     }
 
     /// Whether somebody follows there who was let in. A read that was not looked at yet may be of one who never takes his refusal.
@@ -521,6 +530,7 @@ impl Serving {
             out: VecDeque::new(),
             links: BTreeMap::new(),
             last: (0, false),
+            ended: BTreeSet::new(),
             asks: VecDeque::new(),
             finished: Vec::new(),
             owed: 0,
@@ -793,7 +803,7 @@ impl Serving {
                         served.links.insert((link, false), Frame::Appended { link, upto, end: None });
                     }
                     Ok(None) => {}
-                    Err(why) => _ = served.links.insert((link, true), Frame::Failed { link, why }),
+                    Err(why) => served.end_link(link, why),
                 }
                 if served.links.len() > MAX_ASKS {
                     served.close = Some(Why::Full);

@@ -482,11 +482,10 @@ impl Serving {
         let Writer { way, link, upto, .. } = writer;
         self.disks.dealt.push((writer, outcome.is_ok()));
         let Some(served) = self.ways.get_mut(&way) else { return };
-        let (is_over, frame) = match outcome {
-            Ok(end) => (false, Frame::Appended { link, upto, end }),
-            Err(why) => (true, Frame::Failed { link, why }),
-        };
-        served.links.insert((link, is_over), frame);
+        match outcome {
+            Ok(end) => _ = served.links.insert((link, false), Frame::Appended { link, upto, end }),
+            Err(why) => served.end_link(link, why),
+        }
         self.busy.insert(way);
         self.weigh(way);
     }

@@ -484,6 +484,9 @@ impl Serving {
             return None;
         };
         let (link, shard, first) = (*link, *shard, *first);
+        if served.ended.contains(&link) {
+            return Some(false);
+        }
         let shards = self.topics.get(&served.topic)?.hosting.limits.shards;
         let (name, keeper, from) = (served.topic.clone(), logged.next, served.who);
         let entry = Entry { name, keeper, from, shard, run: run.clone() };
@@ -497,7 +500,7 @@ impl Serving {
             _ => (shard >= shards || record.len() > MAX_EVENT as usize).then_some(Why::Limit),
         };
         if let Some(why) = refused {
-            served.links.insert((link, true), Frame::Failed { link, why });
+            served.end_link(link, why);
             return Some(false);
         }
         if !is_own && logged.bytes + record.len() + EACH > MAX_WAITING {
@@ -594,6 +597,25 @@ mod tests {
             let failed = bar.map(|no| Frame::Failed { link: 3, why: Why::NoGrant(no) });
             assert_eq!(serving.poll(now, WAY, PART), failed.or(Some(APPENDED)));
             assert_eq!(tell(&mut serving, Keeping::Watch { answer: 4 }), None);
+        }
+    }
+
+    #[test]
+    fn nothing_of_a_link_is_taken_behind_what_was_refused() {
+        for rest in [Duration::ZERO, STALE] {
+            let (mut serving, [entry, ..], now) = (member(1), Entry::samples(), NOW + rest);
+            let append = |link| Some(Frame::Append { link, shard: 0, first: 1, run: entry.run.clone() });
+            let bar =
+                |serving: &mut Serving, at, no| serving.keeping(at, 1, "plant".into(), Keeping::Bar(no));
+            bar(&mut serving, NOW, Some(No::Missing));
+            serving.received(now, WAY, append(3));
+            bar(&mut serving, now, Some(No::Missing));
+            bar(&mut serving, now, None);
+            serving.keeping(now, 1, "plant".into(), Keeping::Collect);
+            for link in [3, 4] {
+                serving.received(now, WAY, append(link));
+                assert_eq!(serving.poll_logs().is_some(), link == 4);
+            }
         }
     }
 

@@ -17,7 +17,8 @@ const MAX_OVER: usize = 4 * MAX_READS;
 impl Served {
     /// Bytes of what it is to hear.
     fn owes(&self) -> usize {
-        let frames = (self.out.len() + self.links.len() + self.finished.len()) * size_of::<Frame>();
+        let frames = (self.out.len() + self.links.len() + self.finished.len()) * size_of::<Frame>()
+            + self.ended.len() * 16;
         (frames + self.asks.len() * size_of::<u64>()) * 2 + self.over.iter().map(Over::cost).sum::<usize>()
     }
 }
