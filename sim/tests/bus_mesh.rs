@@ -328,7 +328,16 @@ fn name_of(seq: u64) -> &'static str {
 }
 
 /// Publishes on the keeper itself, one event a run.
-pub fn publish(net: &mut PlaneNet<BusPlane>, seqs: std::ops::Range<u64>) {
+fn publish(net: &mut PlaneNet<BusPlane>, seqs: std::ops::Range<u64>) {
+    publish_as(net, seqs, name_of);
+}
+
+/// The same with these names.
+pub fn publish_as(
+    net: &mut PlaneNet<BusPlane>,
+    seqs: std::ops::Range<u64>,
+    name_of: fn(u64) -> &'static str,
+) {
     for seq in seqs {
         let id = EventId { producer: ProducerId(1), incarnation: 1, shard: 0, seq };
         let mut run = RunBuilder::new(id, 0).named(name_of(seq));

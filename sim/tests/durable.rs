@@ -36,7 +36,7 @@ fn host(net: &mut PlaneNet<BusPlane>) {
 
 fn run(seqs: std::ops::Range<u64>) -> Run {
     let id = |seq| EventId { producer: ProducerId(7), incarnation: 1, shard: 0, seq };
-    let mut builder = RunBuilder::new(id(seqs.start), 0);
+    let mut builder = RunBuilder::new(id(seqs.start), 0).named(NAME);
     assert!(seqs.clone().all(|seq| builder.push(id(seq), seq, &seq.to_le_bytes())));
     builder.finish()
 }

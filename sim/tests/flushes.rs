@@ -74,7 +74,7 @@ fn who_may_not_read_holds_up_no_flush_of_a_durable_channel() {
     let (until, from, names) = (Until::Cancelled, vec![(0, Stand::Oldest)], Vec::new());
     let read = Frame::Read { call: 1, events: 1, bytes: 1, until, from, names };
     plane.handle(now, In::Up(peer, EntityId([1; 32]), Incarnation { epoch: 1, random: 0 }));
-    plane.handle(now, In::Opened(peer, lane, b"\x03\x02plant"));
+    plane.handle(now, In::Opened(peer, lane, b"\x04\x02plant"));
     plane.handle(now, In::Msg(peer, lane, 0, &read.to_vec()));
     for is_spent in [true, false] {
         node.is_spent = is_spent;

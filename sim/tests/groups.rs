@@ -8,7 +8,7 @@ use net_sdk::rt;
 use net_sim::keyed::mix;
 use net_sim::planenet::PlaneNet;
 
-use crate::bus_mesh::{KEEPER, NAME, host, id, net, publish};
+use crate::bus_mesh::{KEEPER, NAME, host, id, net, publish_as};
 use crate::common::machines::{self, Machines};
 use crate::common::secs;
 
@@ -132,7 +132,7 @@ fn each_job_is_done_or_put_aside_however_connections_break() {
                 done.extend(workers[node].told(&event));
             }
             if step < 600 {
-                publish(&mut net, next..next + dice % 3);
+                publish_as(&mut net, next..next + dice % 3, |_| NAME);
                 next += dice % 3;
                 if step % 41 == 0 {
                     net.up(KEEPER, 1 + (dice >> 8) as usize % 3);

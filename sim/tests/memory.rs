@@ -209,7 +209,7 @@ fn a_writer_that_hears_nothing_takes_little_of_who_keeps_its_events() {
     let before = LIVE.load(Ordering::Relaxed);
     for slot in 0..64 {
         let lane = forge::lane(slot, 0, KIND);
-        plane.handle(now, In::Opened(peer, lane, b"\x03\x01plant"));
+        plane.handle(now, In::Opened(peer, lane, b"\x04\x01plant"));
         for link in 0..16_000 {
             let append = Frame::Append { link, shard: 0, first: 1, run: run.clone() };
             plane.handle(now, In::Msg(peer, lane, link, &append.to_vec()));
