@@ -374,6 +374,29 @@ impl MeshAdapter {
         wait: Duration,
         make: impl Fn(u64) -> Command,
     ) -> Result<Event, AdapterError> {
+        let is_member = self.log().is_some();
+        let mut answer = match self.ask_while_shown(host, wait, make).await {
+            // It lags behind the member that was read before.
+            Err(AdapterError::Conflict(why)) if is_member => Err(AdapterError::Connection(why)),
+            answer => answer,
+        };
+        if self.found && answer.is_ok() && !self.mesh.lets_host(host.entity, &self.name).await {
+            let (id, name) = (host.entity, &self.name);
+            answer = Err(AdapterError::Gone(format!("{id} may no longer keep events of the name `{name}`")));
+        }
+        if self.found && answer.as_ref().is_err_and(may_come) {
+            self.find_next(host);
+        }
+        answer
+    }
+
+    /// As [`Self::ask_this`]. A member of a replicated log is given up when the mesh shows only others.
+    async fn ask_while_shown(
+        &self,
+        host: &Ticket,
+        wait: Duration,
+        make: impl Fn(u64) -> Command,
+    ) -> Result<Event, AdapterError> {
         let (log, spare) = (self.log(), self.watches.lock().unwrap_or_else(PoisonError::into_inner).pop());
         let mut changes = spare.or_else(|| log.map(|_| self.changes()));
         let gone = async {
@@ -386,20 +409,7 @@ impl MeshAdapter {
         };
         let answer = rt::first(self.ask_this(host, wait, make), gone).await;
         self.watches.lock().unwrap_or_else(PoisonError::into_inner).extend(changes);
-        let mut answer = match answer {
-            // It lags behind the member that was read before.
-            Ok(Err(AdapterError::Conflict(why))) if log.is_some() => Err(AdapterError::Connection(why)),
-            Ok(answer) => answer,
-            Err(()) => Err(failed(Why::NoTopic)),
-        };
-        if self.found && answer.is_ok() && !self.mesh.lets_host(host.entity, &self.name).await {
-            let (id, name) = (host.entity, &self.name);
-            answer = Err(AdapterError::Gone(format!("{id} may no longer keep events of the name `{name}`")));
-        }
-        if self.found && answer.as_ref().is_err_and(may_come) {
-            self.find_next(host);
-        }
-        answer
+        answer.unwrap_or_else(|()| Err(failed(Why::NoTopic)))
     }
 
     /// Asks a host, and again if the connection ends before there is an answer: asking changes nothing. After `wait`

@@ -429,7 +429,7 @@ impl Keeper {
         let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
             if is_early {
-                self.log.barrier().await?;
+                self.is_given(Some(&given), self.log.barrier().await?).await;
             }
             self.watch(Some(&given), Some(&was_slow)).await
         };
@@ -700,10 +700,15 @@ impl Keeper {
     /// Waits until the plane was `given` all that is committed now. The position of that.
     async fn has_latest(&self, given: Option<&AtomicU64>) -> Result<u64, LogError> {
         let end = self.log.latest().await?;
+        self.is_given(given, end).await;
+        Ok(end)
+    }
+
+    /// The same for all up to this position.
+    async fn is_given(&self, given: Option<&AtomicU64>, end: u64) {
         while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
             pause(&self.log.mesh, AGAIN).await;
         }
-        Ok(end)
     }
 
     /// Who else serves the events.

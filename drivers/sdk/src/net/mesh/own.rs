@@ -66,22 +66,23 @@ impl MeshAdapter {
             let (name, names) = (self.name.clone(), Vec::new());
             Command::Read { call, to, name, events: 1, bytes: 1, until: Until::Now, from, names }
         };
-        ends.is_empty() || self.ask_this(&places::by_id(to), PATIENCE, read).await.is_ok()
+        ends.is_empty() || self.ask_while_shown(&places::by_id(to), PATIENCE, read).await.is_ok()
     }
 
     /// Whether this member has all that the bus has flushed, or gets it in a moment.
     async fn has_own(&self, read: EntityId) -> bool {
         let (ends, runtime) = (self.own_ends(read), &*self.mesh.inner.runtime);
-        // One answer is waited for, however far away the member is.
-        let until = runtime.now() + WAIT;
-        while !self.admits(read, &ends).await {
-            if runtime.now() >= until {
-                return false;
+        let soon = async {
+            while !self.admits(read, &ends).await {
+                rt::sleep_until(runtime, runtime.now() + AGAIN).await;
             }
-            rt::sleep_until(runtime, runtime.now() + AGAIN).await;
+        };
+        // One answer is waited for, however far away the member is.
+        let has_all = self.admits(read, &ends).await || self.within(WAIT, "", Box::pin(soon)).await.is_ok();
+        if has_all {
+            self.own.confirm(&ends, read);
         }
-        self.own.confirm(&ends, read);
-        true
+        has_all
     }
 
     /// As [`Self::read_any`] without waiting for events. It says that there are more for as long as the member lacks some of this bus.
