@@ -180,6 +180,7 @@ bugs! {
     NoReserve: "records take the room that the snapshot needs without which they cannot be removed",
     // From here on of what stands between a replica and its files, lanes and callers: see `of_copies`.
     WrittenEarly: "a replica takes the first answer of its disk for the last",
+    ReaderRevives: "a snapshot is removed while it is still read for another member, which leaves an empty file of its name",
     OlderForgotten: "a copy relies on what a failed sync forgot, if an empty file follows it",
     ReplacedStay: "records that a leader replaced stay in memory",
     LeaderDoubted: "a replica that hears its leader tells another one that it would vote for it",

@@ -125,12 +125,13 @@ async fn encode(snapshot: Snapshot) -> Option<(Vec<u8>, List)> {
 /// A blob that is given or fetched, until this is dropped.
 struct Running {
     on: On,
-    task: rt::Task<()>,
+    task: Option<rt::Task<()>>,
+    store: Store,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.task.abort();
+        self.task.take().into_iter().for_each(|task| self.store.stop(task));
     }
 }
 
@@ -383,7 +384,7 @@ impl Keeper {
                     _ = tells.try_send(News::Damaged(saved));
                 }
             });
-            Running { on, task }
+            Running { on, task: Some(task), store: self.store.clone() }
         });
         self.held.insert(saved.name.clone(), (saved, giving));
     }
@@ -871,6 +872,9 @@ impl Keeper {
             _ = tells.try_send(News::Fetched(wanted, list));
         });
         self.parts.insert(saved.name.clone(), saved.clone());
-        self.fetching.insert(saved.name.clone(), (saved.clone(), Running { on, task }));
+        self.fetching.insert(
+            saved.name.clone(),
+            (saved.clone(), Running { on, task: Some(task), store: self.store.clone() }),
+        );
     }
 }

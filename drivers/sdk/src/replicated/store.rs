@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,11 +51,25 @@ pub(super) struct Store {
     folder: PathBuf,
     /// Of the number of the log's files: snapshots that lay beside others may be of another log.
     log: u32,
+    /// Tasks that are [stopped](Self::stop), and may not have ended.
+    stopped: Arc<Mutex<Vec<rt::Task<()>>>>,
 }
 
 impl Store {
     pub fn new(runtime: Arc<dyn Runtime>, log_folder: &Path, log: u64) -> Self {
-        Self { runtime, folder: log_folder.join(SNAPSHOTS), log: log as u32 }
+        Self { runtime, folder: log_folder.join(SNAPSHOTS), log: log as u32, stopped: Arc::default() }
+    }
+
+    fn stopped(&self) -> MutexGuard<'_, Vec<rt::Task<()>>> {
+        self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Aborts a task that uses a file. None is removed before it has ended: it may be about to open that, and so would make it anew.
+    pub fn stop(&self, task: rt::Task<()>) {
+        task.abort();
+        let mut stopped = self.stopped();
+        stopped.retain(|it| !it.is_finished());
+        stopped.extend((!net_proto::planted!(ReaderRevives)).then_some(task));
     }
 
     pub fn file(&self, saved: &Saved) -> String {
@@ -136,6 +150,10 @@ impl Store {
 
     /// The same, for who tries again. Whether it is gone.
     pub async fn is_removed(&self, file: String) -> bool {
+        let stopped = std::mem::take(&mut *self.stopped());
+        for task in stopped {
+            _ = task.await;
+        }
         matches!(
             self.run([StoreOp::Remove { file }]).await,
             Ok(_) | Err(StateError::Store(_, StoreError::NotFound))

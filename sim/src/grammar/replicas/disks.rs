@@ -341,8 +341,9 @@ pub(super) fn has_trimmed(world: &World, work: &Work, truth: &Truth, node: u32, 
 /// What takes the room of a copy.
 pub(super) fn stock(world: &World, truth: &Truth, node: u32) -> String {
     let disk = truth.of(node, |it| it.disk);
-    let (records, snapshots) =
-        (folder(world, node, disk), world.disk(node, path(disk) + "/snapshots").names());
+    let (records, beside) = (folder(world, node, disk), world.disk(node, path(disk) + "/snapshots"));
+    let len = |name: &str| beside.content(name).map_or(0, |bytes| bytes.len());
+    let snapshots = Vec::from_iter(beside.names().iter().map(|name| format!("{name}, {} bytes", len(name))));
     format!("{} bytes from {:?} on, and {snapshots:?}", size(&records), oldest(&records))
 }
 
