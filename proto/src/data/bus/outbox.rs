@@ -144,6 +144,8 @@ struct Commit {
     moved: Option<u64>,
     /// It found no room.
     full: bool,
+    /// What waits for the head of a new segment. Behind one that has failed it would make a file that no later life can read.
+    rest: Option<[StoreOp; 2]>,
 }
 
 /// The machine.
@@ -255,9 +257,16 @@ impl Outbox {
             (what, Ok(stored), _) => self.stored(what, stored),
         }
         if self.pending.is_empty()
-            && let Some(commit) = self.commit.take()
+            && let Some(mut commit) = self.commit.take()
         {
-            if commit.full { self.undo(commit) } else { self.committed(commit) }
+            match commit.rest.take() {
+                _ if commit.full => self.undo(commit),
+                None => self.committed(commit),
+                Some(rest) => {
+                    rest.into_iter().for_each(|op| self.ask(What::Commit, op));
+                    self.commit = Some(commit);
+                }
+            }
         }
     }
 
@@ -528,10 +537,10 @@ impl Outbox {
             size = if self.room == Room::Enough { grown } else { used };
             data.resize((size - offset) as usize, 0);
         }
-        self.ask(What::Commit, StoreOp::Write { file: file.clone(), offset, data });
-        let file = if planted!(OutboxUnsynced) { LOCK.into() } else { file };
-        self.ask(What::Commit, StoreOp::Sync { file });
-        self.commit = Some(Commit { segment, from, used, size, begin, pieces, moved, full: false });
+        let synced = if planted!(OutboxUnsynced) { LOCK.into() } else { file.clone() };
+        let mut rest = Some([StoreOp::Write { file, offset, data }, StoreOp::Sync { file: synced }]);
+        rest.take_if(|_| !new).into_iter().flatten().for_each(|op| self.ask(What::Commit, op));
+        self.commit = Some(Commit { segment, from, used, size, begin, pieces, moved, full: false, rest });
     }
 
     fn committed(&mut self, commit: Commit) {

@@ -554,3 +554,28 @@ proptest! {
         crate::codec::check_canonical::<Record>(&bytes);
     }
 }
+
+/// The storage goes on with what it has been given.
+#[test]
+fn a_write_that_fails_leaves_files_that_the_next_life_can_read() {
+    for failing in 0..2 {
+        let (mut disk, mut writes) = (Disk::default(), 0..);
+        let mut settle = |outbox: &mut Outbox| {
+            while let given = Vec::from_iter(core::iter::from_fn(|| outbox.poll_store()))
+                && !given.is_empty()
+            {
+                for (ticket, op) in given {
+                    let fails = matches!(op, StoreOp::Write { .. }) && writes.next() == Some(failing);
+                    outbox.handle_stored(ticket, if fails { Err(StoreError::Io) } else { disk.run(op) });
+                }
+            }
+        };
+        let [mut first, mut next] = [(); 2].map(|()| Outbox::new(ProducerId(1), 1 << 10));
+        settle(&mut first);
+        assert!(first.poll_replay().is_none());
+        first.append(0, 1, (1, 1), 0, b"one");
+        settle(&mut first);
+        settle(&mut next);
+        assert_eq!([first.error, next.error], [Some(StoreError::Io.into()), None]);
+    }
+}
