@@ -153,9 +153,20 @@ impl WeakLog {
         for follower in followers.into_values().filter(|follower| follower.wanted.is_closed()) {
             _ = follower.running.recv().await;
         }
-        if self.is_leaving(folder) {
-            self.closed().await;
+        if self.is_leaving(folder) || self.is_closed() {
+            self.ended().await;
         }
+    }
+
+    /// Waits until it has let go of its files, and of its snapshots.
+    pub(crate) async fn ended(&self) {
+        self.closed().await;
+        self.shelf.ended().await;
+    }
+
+    /// Whether it has.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.is_closed() && self.shelf.asks.is_closed()
     }
 
     /// The log, unless it was closed or all have dropped it.
@@ -325,6 +336,9 @@ impl Log {
     /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
     pub async fn close(&self) {
         self.inner.close().await;
+        if let Some(shelf) = &self.shelf {
+            shelf.ended().await;
+        }
     }
 }
 

@@ -535,7 +535,7 @@ impl Mesh {
         // They end with the driver.
         let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for log in logs {
-            log.closed().await;
+            log.ended().await;
         }
         drained
     }

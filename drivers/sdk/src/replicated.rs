@@ -340,7 +340,7 @@ impl ReplicatedLogBuilder {
         {
             let mut open = node.logs.lock().unwrap_or_else(PoisonError::into_inner);
             // One that has failed stays in the metrics until it is opened again.
-            open.retain(|other| !other.is_closed() || other.has_failed() && other.name() != weak.name());
+            open.retain(|other| !other.has_ended() || other.has_failed() && other.name() != weak.name());
             open.push(weak);
         }
         Ok(ReplicatedLog { log, group, mesh })

@@ -425,6 +425,11 @@ impl Shelf {
         handles.iter().filter_map(Weak::upgrade).any(|it| *it == *name)
     }
 
+    /// Waits until no task is at the folder of snapshots any more. They end with the log.
+    pub async fn ended(&self) {
+        self.asks.closed().await;
+    }
+
     pub fn ask(&self, ask: Ask) {
         // It has no limit, and is closed with the log.
         _ = self.asks.try_send(ask);

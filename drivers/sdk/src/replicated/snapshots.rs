@@ -26,7 +26,7 @@ use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::{Patience, Rescue};
 use super::states;
-use super::store::{Listed, Store, list_of};
+use super::store::{Listed, Store, Worker, list_of};
 use super::versions::{Inquiry, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
@@ -99,13 +99,15 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         patience: Patience::default(),
         is_refused: false,
         retried: BTreeSet::new(),
+        sweeping: None,
     };
-    let (group, wishes) = (group.clone(), shelf.wishes.clone());
+    let (group, wishes, store) = (group.clone(), shelf.wishes.clone(), keeper.store.clone());
     drop(rt::spawn_on(mesh.rt(), async move {
         // Each future around it would hold it twice.
         let run = Box::pin(keeper.run(&asked, &told));
         _ = rt::first(group.closed(), rt::first(run, grace)).await;
-        // Nobody waits for an answer.
+        store.quiet().await;
+        // Nobody waits for an answer, and the folder is free for the next opening.
         asked.close();
         while asked.try_recv().is_ok() {}
         wishes.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -124,15 +126,8 @@ async fn encode(snapshot: Snapshot) -> Option<(Vec<u8>, List)> {
 
 /// A blob that is given or fetched, until this is dropped.
 struct Running {
+    _worker: Worker,
     on: On,
-    task: Option<rt::Task<()>>,
-    store: Store,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.task.take().into_iter().for_each(|task| self.store.stop(task));
-    }
 }
 
 /// What became of that.
@@ -217,6 +212,8 @@ struct Keeper {
     is_refused: bool,
     /// The folds of which it has refused the last fetch.
     retried: BTreeSet<String>,
+    /// See [`sweep`].
+    sweeping: Option<Worker>,
 }
 
 impl Keeper {
@@ -259,7 +256,7 @@ impl Keeper {
     async fn open(&mut self, insists: bool) -> Result<(), StateError> {
         let Listed { found, notes, unfiled, orphans } = self.store.list(self.promised()).await?;
         if !orphans.is_empty() {
-            drop(rt::spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
+            self.sweeping = Some(self.store.spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
         }
         for (name, note) in notes {
             if unfiled.contains(&name) {
@@ -379,12 +376,12 @@ impl Keeper {
             let events = port.subscribe(EVENTS);
             let on = On { port: port.clone(), shelf: events.number() };
             port.tell(Command::ShareUrgently { shelf: on.shelf, blob: list.id(), count: list.count() });
-            let task = rt::spawn(async move {
+            let task = self.store.spawn(async move {
                 if store.give(&saved, &list, &port, &events).await {
                     _ = tells.try_send(News::Damaged(saved));
                 }
             });
-            Running { on, task: Some(task), store: self.store.clone() }
+            Running { _worker: task, on }
         });
         self.held.insert(saved.name.clone(), (saved, giving));
     }
@@ -856,7 +853,7 @@ impl Keeper {
         let (events, group) = (port.subscribe(EVENTS), self.group.clone());
         let on = On { port: port.clone(), shelf: events.number() };
         port.tell(Command::FetchUrgently { shelf: on.shelf, blob, from });
-        let task = rt::spawn(async move {
+        let task = self.store.spawn(async move {
             let has_moved = AtomicBool::new(false);
             let taking = store.take(&wanted, &port, &events, &has_moved, is_retry, || group.fetched());
             let taken = rt::first(taking, watch(&wanted, &has_moved, &tells)).await;
@@ -872,9 +869,6 @@ impl Keeper {
             _ = tells.try_send(News::Fetched(wanted, list));
         });
         self.parts.insert(saved.name.clone(), saved.clone());
-        self.fetching.insert(
-            saved.name.clone(),
-            (saved.clone(), Running { on, task: Some(task), store: self.store.clone() }),
-        );
+        self.fetching.insert(saved.name.clone(), (saved.clone(), Running { _worker: task, on }));
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{FutureExt, Shared, join_all};
 use net_proto::codec::Wire;
 use net_proto::exchange::{Command, Event, Exchange, Has, List, State};
 use net_proto::fold::Snapshot;
@@ -51,8 +52,20 @@ pub(super) struct Store {
     folder: PathBuf,
     /// Of the number of the log's files: snapshots that lay beside others may be of another log.
     log: u32,
-    /// Tasks that are [stopped](Self::stop), and may not have ended.
-    stopped: Arc<Mutex<Vec<rt::Task<()>>>>,
+    /// [Workers](Worker) that are stopped, and may not have ended.
+    stopped: Arc<Mutex<Vec<Shared<rt::Task<()>>>>>,
+}
+
+/// A task at the files of a [`Store`]. It is stopped when this is dropped, and may still be at them for a moment: see [`Store::quiet`].
+pub(super) struct Worker {
+    task: Option<rt::Task<()>>,
+    store: Store,
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.task.take().into_iter().for_each(|task| self.store.stop(task));
+    }
 }
 
 impl Store {
@@ -60,16 +73,27 @@ impl Store {
         Self { runtime, folder: log_folder.join(SNAPSHOTS), log: log as u32, stopped: Arc::default() }
     }
 
-    fn stopped(&self) -> MutexGuard<'_, Vec<rt::Task<()>>> {
+    fn stopped(&self) -> MutexGuard<'_, Vec<Shared<rt::Task<()>>>> {
         self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Aborts a task that uses a file. None is removed before it has ended: it may be about to open that, and so would make it anew.
-    pub fn stop(&self, task: rt::Task<()>) {
+    /// Starts a task that uses files.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Worker {
+        Worker { task: Some(rt::spawn(work)), store: self.clone() }
+    }
+
+    fn stop(&self, task: rt::Task<()>) {
         task.abort();
         let mut stopped = self.stopped();
-        stopped.retain(|it| !it.is_finished());
-        stopped.extend((!net_proto::planted!(ReaderRevives)).then_some(task));
+        stopped.retain(|it| it.clone().now_or_never().is_none());
+        stopped.push(task.shared());
+    }
+
+    /// Waits until the tasks have ended that were stopped so far. Else one could open a file that is removed next, and so make it anew; or
+    /// write into the part of the next fetch, when that has been checked. Dropping the future has no effect.
+    pub async fn quiet(&self) {
+        let stopped = self.stopped().clone();
+        join_all(stopped).await;
     }
 
     pub fn file(&self, saved: &Saved) -> String {
@@ -150,9 +174,8 @@ impl Store {
 
     /// The same, for who tries again. Whether it is gone.
     pub async fn is_removed(&self, file: String) -> bool {
-        let stopped = std::mem::take(&mut *self.stopped());
-        for task in stopped {
-            _ = task.await;
+        if !net_proto::planted!(ReaderRevives) {
+            self.quiet().await;
         }
         matches!(
             self.run([StoreOp::Remove { file }]).await,
@@ -271,6 +294,9 @@ impl Store {
         stored: impl Fn(),
     ) -> Result<Option<List>, StateError> {
         let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
+        if !net_proto::planted!(FetchesOverlap) {
+            self.quiet().await;
+        }
         while let Some(event) = events.next().await {
             if matches!(event, Event::Came { .. }) {
                 has_moved.store(true, Ordering::Relaxed);

@@ -279,7 +279,8 @@ impl Keeper {
     pub(super) async fn align(&mut self, end: u64) {
         let all = self.all_held();
         let base = all.iter().map(Saved::covers).max().unwrap_or(0);
-        for saved in all.iter().filter(|it| (end.max(1)..base).contains(&it.covers())) {
+        let first = end.max(1) + u64::from(net_proto::planted!(LevelLeft));
+        for saved in all.iter().filter(|it| (first..base).contains(&it.covers())) {
             // Not before the recovery is durable: in the old log those positions have records.
             if self.group.until(|status| status.is_current).await.is_err() {
                 return;
