@@ -1,6 +1,8 @@
 //! A bus finds what it has flushed into a replicated log, and does not wait for what that no longer has.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use net_proto::storage::StoreOp;
 use net_sdk::net::{EventHost, Hosting, PollRequest};
@@ -94,18 +96,16 @@ fn outlives_its_history(later: usize) {
     );
 }
 
-/// One poll is on its way to a member that lags while another one moves the bus to the member that has acknowledged.
-#[test]
-fn a_poll_that_crosses_a_move_misses_no_flushed_event() {
-    let mut all = Machines::apart(&[""; 4], |a, b| if a == 2 || b == 2 { 100 * MS } else { MS });
+/// Machine 3 has a bus, which has flushed an event at member 1. Member 2 serves the name too, is so far away, and lags by many seconds.
+fn beside_a_laggard(mut all: Machines, far: Duration) -> (Machines, Net, [EventHost; 2]) {
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
     let log = all.log(0);
     all.on(0, async move { log.elect(id(0)).await.unwrap() });
-    let (near, _far) = (host(&mut all, 1), host(&mut all, 2));
+    let hosts = [1, 2].map(|at| host(&mut all, at));
     all.run_for(secs(5));
     let bus = bus(&mut all, 3);
     for from in [0, 1] {
-        all.world.set_links(from, 2, &LinkConfig::delay(100 * MS).with_rate(200_000, 8_000));
+        all.world.set_links(from, 2, &LinkConfig::delay(far).with_rate(200_000, 8_000));
     }
     let log = all.log(0);
     all.on(0, async move {
@@ -114,26 +114,76 @@ fn a_poll_that_crosses_a_move_misses_no_flushed_event() {
         }
     });
     flush(&mut all, 3, &bus, 1);
-    all.on(1, async move { drop(near) });
-    all.run_for(secs(2));
-    let got = Arc::new(Mutex::new(Vec::new()));
-    let (its, put) = (bus.clone(), got.clone());
+    (all, bus, hosts)
+}
+
+/// That bus begins a poll so often. What they have found: how many events, and whether more come.
+fn polls(all: &mut Machines, bus: Net, every: Duration) -> Arc<Mutex<BTreeSet<(usize, bool)>>> {
+    let got = Arc::new(Mutex::new(BTreeSet::new()));
+    let put = got.clone();
     all.begin(3, async move {
         loop {
-            let (bus, put) = (its.clone(), put.clone());
+            let (bus, put) = (bus.clone(), put.clone());
             drop(rt::spawn(async move {
                 if let Ok(page) = bus.poll(PollRequest::default()).await {
-                    put.lock().unwrap().push((page.events.len(), page.has_more));
+                    put.lock().unwrap().insert((page.events.len(), page.has_more));
                 }
             }));
-            rt::sleep(100 * MS).await;
+            rt::sleep(every).await;
         }
     });
+    got
+}
+
+/// One poll is on its way to a member that lags while another one moves the bus to the member that has acknowledged.
+#[test]
+fn a_poll_that_crosses_a_move_misses_no_flushed_event() {
+    let all = Machines::apart(&[""; 4], |a, b| if a == 2 || b == 2 { 100 * MS } else { MS });
+    let (mut all, bus, [near, _far]) = beside_a_laggard(all, 100 * MS);
+    all.on(1, async move { drop(near) });
+    all.run_for(secs(2));
+    let got = polls(&mut all, bus, 100 * MS);
     all.run_for(secs(3));
     let _near = host(&mut all, 1);
     all.run_for(secs(15));
-    let mut got = got.lock().unwrap().clone();
-    got.dedup();
+    let got = got.lock().unwrap();
     assert!(got.contains(&(0, true)) && got.contains(&(1, false)), "it has missed its moment: {got:?}");
     assert!(!got.contains(&(0, false)), "a poll has found nothing, and said that no more comes: {got:?}");
+}
+
+/// The member that has acknowledged closes the name, and the mesh is slow to tell. So the bus goes to one that lags, and back.
+#[test]
+fn a_poll_that_crosses_two_moves_misses_no_flushed_event() {
+    for delays in [0, 2, 20, 60] {
+        let delay = |a, b| {
+            if a == 2 || b == 2 {
+                30 * MS
+            } else if b == 3 {
+                10 * MS
+            } else {
+                MS
+            }
+        };
+        let (mut all, bus, [near, _far]) = beside_a_laggard(Machines::apart(&[""; 4], delay), 30 * MS);
+        let its = bus.clone();
+        all.begin(3, async move {
+            let mut items = its.subscribe().await.unwrap();
+            while items.next().await.is_some() {}
+        });
+        let got = polls(&mut all, bus, 10 * MS);
+        all.run_for(300 * MS);
+        let mesh = all.node(1);
+        all.on(1, async move {
+            // Each change of its tags holds the next one back for longer.
+            for number in 0..delays {
+                drop(mesh.host_events(&format!("other{number}"), Hosting::default()).await.unwrap());
+                rt::sleep(5 * MS).await;
+            }
+            drop(near)
+        });
+        all.run_for(secs(2));
+        let got = got.lock().unwrap();
+        assert!(got.contains(&(0, true)), "it has missed its moment: {got:?}");
+        assert!(!got.contains(&(0, false)), "a poll has found nothing, and said that no more comes: {got:?}");
+    }
 }

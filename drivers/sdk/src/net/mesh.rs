@@ -28,7 +28,7 @@ use crate::call::CROSSED;
 use crate::port::{Events, Port};
 use crate::replicated::mark::{Looks, Mark, timely};
 use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
-use members::{Linked, members};
+use members::{Linked, Turns, members};
 use own::Own;
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
@@ -199,9 +199,12 @@ pub struct MeshAdapter {
     log: Mutex<Option<Mark>>,
     /// For a better one of those; and how long reads have taken since the last look.
     looks: Mutex<(Looks, Duration)>,
+    /// Who is asked next when one fails.
+    turns: Mutex<Turns>,
     /// What the members have acknowledged.
     own: Arc<Own>,
-    /// It has opened a link, so a member has to let it write.
+    /// It has asked for events, or opened a link: a member has to let it do that.
+    reads: AtomicBool,
     writes: AtomicBool,
     /// How often that has failed. While the member that it reads is late, the others take turns by this.
     failures: AtomicU32,
@@ -253,8 +256,24 @@ impl MeshAdapter {
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
         let (hosts, log, watches) = (Arc::new(Mutex::new(hosts)), Mutex::default(), Mutex::default());
         let looks = Mutex::new((Looks::new(mesh.inner.runtime.now()), Duration::ZERO));
-        let (mesh, name, (own, writes, failures)) = (mesh.clone(), name.into(), Default::default());
-        Self { mesh, ports, name, hosts, found, log, looks, own, writes, failures, watches, longest }
+        let (mesh, name, (turns, own, reads, writes, failures)) =
+            (mesh.clone(), name.into(), Default::default());
+        Self {
+            mesh,
+            ports,
+            name,
+            hosts,
+            found,
+            log,
+            looks,
+            turns,
+            own,
+            reads,
+            writes,
+            failures,
+            watches,
+            longest,
+        }
     }
 
     fn hosts(&self) -> Arc<[Ticket]> {
@@ -276,10 +295,9 @@ impl MeshAdapter {
 
     /// A host does not answer, or no longer keeps the events. If the mesh names another one by now, that one is asked next.
     fn find_next(&self, gone: &Ticket) {
+        let (choice, now) = (self.choice(), self.mesh.inner.runtime.now());
         let is_asked = self.hosts().iter().any(|host| host.entity == gone.entity);
-        // Each has its turn.
-        let next = self.choice().into_iter().min_by_key(|id| (*id <= gone.entity, *id));
-        if let Some(next) = next.filter(|next| is_asked && *next != gone.entity) {
+        if let Some(next) = is_asked.then(|| self.turns().next(now, gone.entity, &choice)).flatten() {
             self.change_host(gone.entity, next);
         }
     }
@@ -374,18 +392,15 @@ impl MeshAdapter {
         wait: Duration,
         make: impl Fn(u64) -> Command,
     ) -> Result<Event, AdapterError> {
-        let is_member = self.log().is_some();
-        let mut answer = match self.ask_while_shown(host, wait, make).await {
-            // It lags behind the member that was read before.
-            Err(AdapterError::Conflict(why)) if is_member => Err(AdapterError::Connection(why)),
-            answer => answer,
-        };
+        let mut answer = self.ask_while_shown(host, wait, make).await;
         if self.found && answer.is_ok() && !self.mesh.lets_host(host.entity, &self.name).await {
             let (id, name) = (host.entity, &self.name);
             answer = Err(AdapterError::Gone(format!("{id} may no longer keep events of the name `{name}`")));
         }
         if self.found && answer.as_ref().is_err_and(may_come) {
             self.find_next(host);
+        } else if answer.is_ok() && self.member() == Some(host.entity) {
+            self.turns().is_served(self.mesh.inner.runtime.now());
         }
         answer
     }
@@ -488,7 +503,8 @@ impl MeshAdapter {
             if !shards.is_none_or(|shards| shards.iter().any(lies_here)) {
                 return Ok(Vec::new());
             }
-            let mut ends = self.ends(host, false).await?;
+            self.reads.store(true, Ordering::Relaxed);
+            let mut ends = self.or_leave(host, &[], self.ends(host, false)).await?;
             ends.retain(|(shard, _)| lies_here(shard) && shards.is_none_or(|shards| shards.contains(shard)));
             Ok(ends)
         });
@@ -538,7 +554,8 @@ impl MeshAdapter {
             names: Vec::new(),
         };
         let wait = if wait.is_zero() { PATIENCE } else { wait };
-        self.ask(host, wait, read).await.and_then(pages)
+        self.reads.store(true, Ordering::Relaxed);
+        self.or_leave(host, &from, self.ask(host, wait, read)).await.and_then(pages)
     }
 
     async fn read_all(
@@ -658,7 +675,7 @@ impl Adapter for MeshAdapter {
             let read = host_of(&hosts, shard)?;
             let host = &self.writer_beside(read);
             self.writes.store(true, Ordering::Relaxed);
-            if let Err(why) = self.ends(host, true).await {
+            if let Err(why) = self.or_leave(host, &[], self.ends(host, true)).await {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 return Err(why.for_now());
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use net_proto::bus::mesh::Command;
 use net_proto::bus::{Position, Shard};
 use net_proto::replica::MAX_MEMBERS;
+use net_proto::time::Instant;
 use net_shell::bus::adapter::{AdapterError, Page};
 
 use super::own::Own;
@@ -18,6 +19,8 @@ use crate::{EntityId, Mesh, NodeWatch, Ticket, places, rt};
 
 /// Before a member is asked again how far it is: at first, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(500));
+/// So long each other member has to say that it would serve a bus which one has refused.
+const PROBE: Duration = Duration::from_secs(3);
 
 /// The nodes that serve the events of a name from this replicated log, the best first. If none does, those of a log with the same name:
 /// it may have been recovered.
@@ -41,6 +44,30 @@ pub(super) async fn until(changes: &mut NodeWatch, holds: impl Fn() -> bool) {
         }
     }
     pending().await
+}
+
+/// Who has failed a bus since a member last served it for a while, the latest last.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    failed: Vec<EntityId>,
+    /// When the one that it uses has first answered.
+    served_since: Option<Instant>,
+}
+
+impl Turns {
+    pub fn is_served(&mut self, now: Instant) {
+        self.served_since.get_or_insert(now);
+    }
+
+    /// Who is asked after the one that is `gone`: the first of this choice that has not failed, else the one that has longest ago.
+    pub fn next(&mut self, now: Instant, gone: EntityId, choice: &[EntityId]) -> Option<EntityId> {
+        let has_served = self.served_since.take().is_some_and(|since| now.since(since) >= LOOK);
+        let are_forgiven = has_served && !net_proto::planted!(FailureOutlasts);
+        self.failed.retain(|id| !are_forgiven && *id != gone && choice.contains(id));
+        self.failed.push(gone);
+        let others = choice.iter().copied().filter(|id| *id != gone);
+        others.min_by_key(|id| self.failed.iter().position(|it| it == id))
+    }
 }
 
 /// The member to which a link goes.
@@ -89,20 +116,72 @@ impl MeshAdapter {
         self.log().map(|log| members(&self.mesh, &self.name, log)).unwrap_or_default()
     }
 
+    pub(super) fn turns(&self) -> MutexGuard<'_, Turns> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn looks(&self) -> MutexGuard<'_, (Looks, Duration)> {
         self.looks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// This host if it answers; else another member that does. The mesh shows one that has died for some seconds.
     pub(super) async fn greet_any(&self, mut host: Ticket) -> Result<Ticket, AdapterError> {
-        let mut tried = Vec::new();
+        let (mut tried, mut refusal) = (Vec::new(), None);
         while let Err(why) = self.greet(&host).await {
             tried.push(host.entity);
-            let goes_on = may_come(&why) && !net_proto::planted!(NearestOnly);
+            let is_denied = matches!(why, AdapterError::Denied(_));
+            let goes_on = (may_come(&why) || is_denied) && !net_proto::planted!(NearestOnly);
+            // It says more than the silence of another one.
+            refusal = refusal.or_else(|| is_denied.then(|| why.clone()));
             let others = self.members().into_iter().filter(|it| goes_on && !tried.contains(&it.id));
-            host = places::by_id(timely(others.collect()).first().ok_or(why)?.id);
+            host = places::by_id(
+                timely(others.collect()).first().ok_or_else(|| refusal.take().unwrap_or(why))?.id,
+            );
         }
         Ok(host)
+    }
+
+    /// The answer to a question, which may be for the events behind a `cursor`. If the member that the bus uses refuses, as it lags or has
+    /// a guard of its own, the bus goes to one that would not; and the error says to try again.
+    pub(super) async fn or_leave<T>(
+        &self,
+        host: &Ticket,
+        cursor: &[(Shard, Option<Position>)],
+        question: impl Future<Output = Result<T, AdapterError>>,
+    ) -> Result<T, AdapterError> {
+        let is_used = || self.member() == Some(host.entity);
+        let was_used = is_used();
+        let answer = question.await;
+        if self.log().is_none() || !matches!(answer, Err(AdapterError::Conflict(_) | AdapterError::Denied(_)))
+        {
+            return answer;
+        }
+        let others = self.members().into_iter().map(|it| it.id).filter(|id| *id != host.entity);
+        for other in others.take_while(|_| is_used() && !net_proto::planted!(RefusalStays)) {
+            let is_willing = Box::pin(self.within(PROBE, "", self.is_willing(other, cursor))).await;
+            if (matches!(is_willing, Ok(true)) || net_proto::planted!(CursorRoams)) && is_used() {
+                self.change_host(host.entity, other);
+            } else {
+                self.ports.tell(Command::Leave { to: other, name: self.name.clone() });
+            }
+        }
+        answer.map_err(|why| match why {
+            AdapterError::Conflict(why) => AdapterError::Connection(why),
+            AdapterError::Denied(why) if was_used && !is_used() => AdapterError::Connection(why),
+            why => why,
+        })
+    }
+
+    /// Whether a member takes this cursor, and lets the bus do all that it does. Else the bus could go back and forth for ever, and each move
+    /// breaks the links of its writers.
+    async fn is_willing(&self, member: EntityId, cursor: &[(Shard, Option<Position>)]) -> bool {
+        for (does, write) in [(&self.reads, false), (&self.writes, true)] {
+            if does.load(Ordering::Relaxed) && self.ends(&places::by_id(member), write).await.is_err() {
+                return false;
+            }
+        }
+        let ends = Vec::from_iter(cursor.iter().filter_map(|(shard, at)| Some((*shard, (*at)?))));
+        self.admits(member, &ends).await
     }
 
     /// Where to write while this host is read.
@@ -239,5 +318,23 @@ impl MeshAdapter {
             at.is_none_or(is_there)
         };
         Ok(upto.iter().all(has))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_member_has_its_turn_until_one_has_served_for_a_while() {
+        let all @ [near, middle, far] = [3, 1, 2].map(|byte| EntityId([byte; 32]));
+        let (mut turns, now) = (Turns::default(), Instant::ZERO);
+        for (gone, next) in [(near, middle), (middle, far), (far, near), (near, middle)] {
+            turns.is_served(now);
+            assert_eq!(turns.next(now, gone, &all), Some(next));
+        }
+        turns.is_served(now);
+        assert_eq!(turns.next(now + LOOK, middle, &all), Some(near));
+        assert_eq!(turns.next(now + LOOK, near, &[near]), None);
     }
 }

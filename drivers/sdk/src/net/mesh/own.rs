@@ -3,7 +3,7 @@
 //! It waits for its member to have that: reading it elsewhere would take the link by which this catches up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use net_proto::bus::mesh::{Command, Until};
@@ -60,7 +60,7 @@ impl MeshAdapter {
     }
 
     /// Whether a member lets a reader go on from there: it has those events, or has found out that they are of a history which is not its own.
-    async fn admits(&self, to: EntityId, ends: &[(Shard, Position)]) -> bool {
+    pub(super) async fn admits(&self, to: EntityId, ends: &[(Shard, Position)]) -> bool {
         let read = |call| {
             let from = ends.iter().map(|(shard, end)| (*shard, Some(*end).into())).collect();
             let (name, names) = (self.name.clone(), Vec::new());
@@ -91,15 +91,16 @@ impl MeshAdapter {
         from: &[(Shard, Option<Position>)],
         limit: usize,
     ) -> Result<Vec<Page>, AdapterError> {
-        let (asked, holders) = (self.member(), Vec::from_iter(self.own.lock().values().map(|(_, it)| *it)));
+        // Another reader may move the bus meanwhile, and back. Each move makes a new list of hosts.
+        let has_stayed = |asked: &Arc<_>| Arc::ptr_eq(asked, &self.hosts());
+        let (asked, holders) = (self.hosts(), Vec::from_iter(self.own.lock().values().map(|(_, it)| *it)));
         let mut pages = self.read_any(from, limit, Duration::ZERO).await?;
-        // Another reader may have moved the bus meanwhile.
-        let has_all = |read: &EntityId| holders.iter().all(|it| it == read && asked == Some(*read));
+        let has_all = |read: &EntityId| holders.iter().all(|it| it == read && has_stayed(&asked));
         let Some(read) = self.member().filter(|read| !has_all(read)) else { return Ok(pages) };
         if pages.iter().all(|page| page.events.is_empty()) && self.has_own(read).await {
-            let asked = self.member();
+            let asked = self.hosts();
             pages = self.read_any(from, limit, Duration::ZERO).await?;
-            if [asked, self.member()] == [Some(read); 2] {
+            if has_stayed(&asked) && self.member() == Some(read) {
                 return Ok(pages);
             }
         }
@@ -126,7 +127,7 @@ impl MeshAdapter {
     }
 
     /// The one that is read, if the events are in a replicated log.
-    fn member(&self) -> Option<EntityId> {
+    pub(super) fn member(&self) -> Option<EntityId> {
         self.log().and(self.hosts().first().map(|host| host.entity))
     }
 }
