@@ -57,6 +57,10 @@ pub(crate) type Shared = Arc<Vec<u8>>;
 
 #[derive(Clone, Debug, Default)]
 struct Inode {
+    /// That of the operation which has made it; 0 if it was put there.
+    number: u64,
+    /// The youngest holder that has opened it.
+    opener: u64,
     medium: Shared,
     view: Shared,
     /// Not durable yet, in order, with the numbers of their operations.
@@ -111,6 +115,8 @@ struct Medium {
     altered: BTreeSet<String>,
     /// Those whose changes were synced since somebody has [asked](Disk::fresh).
     fresh: BTreeSet<String>,
+    /// See [`Disk::overtaken`].
+    overtaken: Option<String>,
     /// Most bytes in files.
     size: u64,
     /// Others whose files take the same room.
@@ -229,7 +235,8 @@ pub struct Holder {
     disk: Disk,
     number: u64,
     life: u64,
-    open: BTreeSet<String>,
+    /// With the number of the file that had this name then.
+    open: BTreeMap<String, u64>,
     poisoned: BTreeSet<String>,
 }
 
@@ -257,6 +264,7 @@ impl Disk {
             injured: 0,
             altered: BTreeSet::new(),
             fresh: BTreeSet::new(),
+            overtaken: None,
             size: u64::MAX,
             beside: Vec::new(),
             images: None,
@@ -281,7 +289,7 @@ impl Disk {
             disk: self.clone(),
             number: medium.holders,
             life: medium.life,
-            open: BTreeSet::new(),
+            open: BTreeMap::new(),
             poisoned: BTreeSet::new(),
         }
     }
@@ -498,6 +506,11 @@ impl Disk {
         medium.files.iter().filter(|(_, it)| it.view != it.medium).map(|(name, _)| name.clone()).collect()
     }
 
+    /// The first file that a holder has changed after a younger one had opened it.
+    pub(crate) fn overtaken(&self) -> Option<String> {
+        self.medium().overtaken.clone()
+    }
+
     /// The files that were written to since they were last synced. It compares no bytes.
     pub(crate) fn changed(&self) -> Vec<String> {
         self.medium()
@@ -527,7 +540,7 @@ impl Disk {
 
     /// The same with one of an image.
     pub(crate) fn put_shared(&self, name: &str, bytes: Shared) {
-        let inode = Inode { room: bytes.len(), medium: bytes.clone(), view: bytes, changes: Vec::new() };
+        let inode = Inode { room: bytes.len(), medium: bytes.clone(), view: bytes, ..Inode::default() };
         let mut medium = self.medium();
         medium.files.insert(name.into(), inode);
         medium.altered.insert(name.into());
@@ -580,7 +593,7 @@ impl Holder {
         if failed || matches!(&op, StoreOp::Sync { file } if medium.doomed.remove(file)) {
             // A sync that failed says nothing about what reached the medium: the file is poisoned.
             if let StoreOp::Sync { file } = &op
-                && self.open.contains(file)
+                && self.open.contains_key(file)
             {
                 self.poisoned.insert(file.clone());
                 medium.sync(file, true);
@@ -613,7 +626,7 @@ impl Holder {
                 if self.poisoned.contains(&file) {
                     return Err(StoreError::Poisoned);
                 }
-                if medium.lacks_handles && !self.open.contains(&file) {
+                if medium.lacks_handles && !self.open.contains_key(&file) {
                     return Err(StoreError::NoHandle);
                 }
                 if full && !medium.files.contains_key(&file) {
@@ -627,12 +640,14 @@ impl Holder {
                     }
                 }
                 medium.take_image(&file, false);
-                let len = medium.files.entry(file.clone()).or_default().view.len() as u64;
-                self.open.insert(file);
-                Ok(Stored::Opened { len })
+                let new = Inode { number: medium.done, ..Inode::default() };
+                let inode = medium.files.entry(file.clone()).or_insert(new);
+                inode.opener = inode.opener.max(self.number);
+                self.open.insert(file, inode.number);
+                Ok(Stored::Opened { len: inode.view.len() as u64 })
             }
             StoreOp::Write { file, offset, mut data } => {
-                self.known(medium, &file)?;
+                let file = self.changes(medium, file)?;
                 // What a file has already it keeps.
                 let end = offset.saturating_add(data.len() as u64);
                 let len = medium.files.get(&file).map_or(0, |inode| inode.view.len() as u64);
@@ -673,7 +688,7 @@ impl Holder {
                 if len > MAX_FILE {
                     return Err(StoreError::Full);
                 }
-                self.known(medium, &file)?;
+                let file = self.changes(medium, file)?;
                 let (number, change) = (medium.done, Change::Truncate(len as usize));
                 if let Some(inode) = medium.files.get_mut(&file) {
                     change.apply(Arc::make_mut(&mut inode.view));
@@ -694,7 +709,7 @@ impl Holder {
                 if medium.unreadable.contains(&file) {
                     return Err(StoreError::Io);
                 }
-                let inode = medium.files.get(&file).filter(|_| self.open.contains(&file));
+                let inode = medium.files.get(&file).filter(|_| self.open.contains_key(&file));
                 let bytes = &inode.ok_or(StoreError::NotFound)?.view;
                 let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
                 let end = start.saturating_add(usize::try_from(len).unwrap_or(usize::MAX)).min(bytes.len());
@@ -710,8 +725,8 @@ impl Holder {
                 medium.files.insert(to.clone(), inode);
                 medium.unreadable.remove(&to);
                 self.open.remove(&to);
-                if self.open.remove(&from) {
-                    self.open.insert(to);
+                if let Some(number) = self.open.remove(&from) {
+                    self.open.insert(to, number);
                 }
                 Ok(Stored::Done)
             }
@@ -731,12 +746,33 @@ impl Holder {
         }
     }
 
+    /// What the file is called now that was opened by this name: a change still gets there when another holder has renamed it.
+    fn present_name(&self, medium: &Medium, file: String) -> Result<String, StoreError> {
+        let number = self.open.get(&file).filter(|number| **number > 0 && !self.poisoned.contains(&file));
+        let is_it = |inode: &Inode| Some(&inode.number) == number;
+        if !medium.files.get(&file).is_some_and(is_it)
+            && let Some((name, _)) = medium.files.iter().find(|(_, inode)| is_it(inode))
+        {
+            return Ok(name.clone());
+        }
+        self.known(medium, &file).map(|()| file)
+    }
+
+    /// The same for a change that is about to happen.
+    fn changes(&self, medium: &mut Medium, file: String) -> Result<String, StoreError> {
+        let file = self.present_name(medium, file)?;
+        if medium.overtaken.is_none() && medium.files.get(&file).is_some_and(|it| it.opener > self.number) {
+            medium.overtaken = Some(file.clone());
+        }
+        Ok(file)
+    }
+
     fn known(&self, medium: &Medium, file: &str) -> Result<(), StoreError> {
         check_name(file)?;
         if self.poisoned.contains(file) {
             return Err(StoreError::Poisoned);
         }
-        if !self.open.contains(file) || !medium.files.contains_key(file) {
+        if !self.open.contains_key(file) || !medium.files.contains_key(file) {
             return Err(StoreError::NotFound);
         }
         Ok(())

@@ -309,3 +309,16 @@ fn a_storage_that_is_dropped_ends_what_it_has_or_after_giving_up_what_has_begun(
     assert_eq!(left(|_, storage| storage.give_up()), Some(vec![]));
     assert_eq!(left(|disk, _| disk.crash()), None);
 }
+
+#[test]
+fn a_late_write_gets_into_its_file_under_another_name_and_is_noted() {
+    let disk = Disk::new(1, 1);
+    let (mut late, mut next) = (disk.hold(), disk.hold());
+    open(&mut late);
+    open(&mut next);
+    write(&mut next, 0, b"new").unwrap();
+    next.run(StoreOp::Rename { from: "f".into(), to: "g".into() }).unwrap();
+    assert_eq!(disk.overtaken(), None);
+    write(&mut late, 0, b"old").unwrap();
+    assert_eq!((disk.content("g"), disk.overtaken()), (Some(b"old".into()), Some("g".into())));
+}

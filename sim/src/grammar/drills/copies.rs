@@ -237,17 +237,56 @@ pub(super) fn both_ahead(crew: &mut Crew) -> Outcome {
     if crew.case([true, false]) {
         crew.recovers(1)?;
     } else {
-        // Its folder `snapshots` is read by then.
-        let (calls, remote) = (crew.begin_to_open(&[1], &|log| log)?, crew.remote(1)?);
-        crew.world.run_for(WATCH)?;
-        crew.does(DESK, "recovered: an open copy is", async move { remote.recover().await })?;
-        crew.have_opened(&[1], &calls)?;
+        recovers_open(crew)?;
     }
     crew.kills(1);
     crew.install(&[1, SPARE], OLD)?;
     crew.appends(1, Kind::Plain, 0)?;
     crew.agree(&[1, SPARE], &[])?;
     crew.install(&[SPARE], APART)
+}
+
+/// The other snapshot has just the records of the copy, so its state needs none of those that the recovery gives up.
+pub(super) fn one_level(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], APART)?;
+    let last = appends_apart(crew)?;
+    crew.account(2)?;
+    crew.rests(2)?;
+    crew.world.run_for(WATCH / 4)?;
+    crew.copies(RECORDS, 1, DESK);
+    crew.floods(1)?;
+    crew.closes(1)?;
+    crew.copies(RECORDS, DESK, 1);
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    if crew.case([true, false]) {
+        crew.recovers(1)?;
+    } else {
+        recovers_open(crew)?;
+    }
+    let next = appends_apart(crew)?;
+    crew.compute(&[1], APART)?;
+    let (applied, _) = crew.account(1)?;
+    crew.equal("state: it goes on from its own snapshot", applied, vec![last, next])?;
+    crew.install(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// Member 1 appends a record for the other state.
+fn appends_apart(crew: &mut Crew) -> Outcome<u64> {
+    let record = net_sdk::fold::encode::<Tally<APART>>(&Kind::Plain).expect("it is a plain value");
+    let call = crew.begins_to_append(1, record);
+    crew.succeeds("available: a record is confirmed", &call)
+}
+
+/// The desk has the copy of member 1 recovered while that waits in `open`.
+fn recovers_open(crew: &mut Crew) -> Outcome {
+    let (calls, remote) = (crew.begin_to_open(&[1], &|log| log)?, crew.remote(1)?);
+    // Its folder `snapshots` is read by then.
+    crew.world.run_for(WATCH)?;
+    crew.does(DESK, "recovered: an open copy is", async move { remote.recover().await })?;
+    crew.have_opened(&[1], &calls)
 }
 
 /// It starts once without its files, as when a volume is not mounted. Another voter is dead; or its disk hangs, which nobody knows as the

@@ -104,7 +104,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the only updated member is away", updates::updated_is_away),
     ("the only old member is away", updates::old_is_away),
     ("an update ends that has read more than the old program", updates::unread_stays),
-    ("a channel goes on from a checkpoint", events::checkpoint, SLOW),
+    ("a channel goes on from a checkpoint", events::checkpoint),
     ("a channel is first opened on a log that has trimmed", events::late),
     ("a name is opened on the wrong log", events::refused),
     ("a channel goes on in a recovered log", events::recovered),
@@ -490,6 +490,10 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a bus is built just as its nearest member is gone", outdated::built),
     ("a channel has the name of a bus", outdated::namesake),
     ("a bus reads at its own node while the name opens there", outdated::opening),
+    ("one snapshot is ahead of the records, and the other one ends with them", copies::one_level),
+    ("the cursor of a reader is ahead of all members", outdated::roaming),
+    ("one member has a guard of its own against a bus", outdated::strict),
+    ("the two members next to a bus are restarted in turn", outdated::rolling),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -4,7 +4,7 @@ use net_proto::bus::mesh::{Hosting, Why};
 use net_proto::time::Duration;
 use net_sdk::call::Cause;
 use net_sdk::fold::Fold;
-use net_sdk::net::{EventHost, Item, PollRequest, SdkError};
+use net_sdk::net::{Cursor, EventHost, Item, PollRequest, Position, ReadOptions, SdkError};
 use net_sdk::{ChannelError, Guard, Net, RemoteState, Right, rt};
 
 use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, WATCH};
@@ -258,17 +258,11 @@ pub(super) fn flushed(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;
     crew.elects(1)?;
     crew.world.set_links(DESK, 2, &LinkConfig::delay(ms(30)));
-    let (near, _far, mesh) = (hosts(crew, 1)?, hosts(crew, 2)?, crew.mesh(DESK)?);
+    let (near, _far) = (hosts(crew, 1)?, hosts(crew, 2)?);
     crew.world.run_for(WATCH)?;
-    let bus = crew.does(DESK, "bus: one is built", async move {
-        Net::builder().shards(1).mesh(&mesh, BUS, []).build().await
-    })?;
+    let bus = builds(crew)?;
     crew.folder(2, RECORDS).stall();
-    let its = bus.clone();
-    crew.does(DESK, "bus: an event is flushed", async move {
-        its.emit_to(0, [7u8])?;
-        its.flush().await
-    })?;
+    flushes(crew, &bus)?;
     crew.on(1, "error: a machine runs", async move { drop(near) })?;
     crew.world.run_for(ms(600))?;
     let polls = crew.case([true, false]);
@@ -292,6 +286,92 @@ pub(super) fn flushed(crew: &mut Crew) -> Outcome {
     crew.folder(2, RECORDS).go_on();
     let count = crew.succeeds("bus: it reads at another member", &found)?;
     crew.equal("bus: it finds what it has flushed", count, 1)
+}
+
+/// No member can do anything for that reader. The writers of its bus go on as before.
+pub(super) fn roaming(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (_hosts, mesh) = ([hosts(crew, 1)?, hosts(crew, 2)?, hosts(crew, 3)?], crew.mesh(DESK)?);
+    crew.world.run_for(WATCH)?;
+    let is_later_log = crew.case([false, true]);
+    let longest = crew.does(DESK, "bus: events are flushed beside a reader", async move {
+        let bus = Net::builder().shards(1).mesh(&mesh, BUS, []).build().await?;
+        bus.emit_to(0, [7u8])?;
+        bus.flush().await?;
+        let major = bus.poll(PollRequest::default()).await?.cursor.get(0).map_or(0, |at| at.major);
+        let cursor = Cursor::from_iter([(0, Position::new(major + u64::from(is_later_log), 1 << 20))]);
+        let mut items = bus.subscribe_with(ReadOptions::new().cursor(cursor)).await?;
+        let reader = rt::spawn(async move { while items.next().await.is_some() {} });
+        let (end, mut longest) = (rt::now() + 4 * WATCH, Duration::ZERO);
+        while let Some(since) = Some(rt::now()).filter(|now| *now < end) {
+            bus.emit_to(0, [7u8])?;
+            bus.flush().await?;
+            longest = longest.max(rt::now().since(since));
+            rt::sleep(ms(200)).await;
+        }
+        reader.abort();
+        Ok::<_, SdkError>(longest)
+    })?;
+    crew.holds(&format!("bus: no reader holds a flush up; one has taken {longest:?}"), longest < WATCH / 4)
+}
+
+fn builds(crew: &mut Crew) -> Outcome<Net> {
+    let mesh = crew.mesh(DESK)?;
+    crew.does(DESK, "bus: one is built", async move {
+        Net::builder().shards(1).mesh(&mesh, BUS, []).build().await
+    })
+}
+
+/// How long it takes to flush an event.
+fn flushes(crew: &mut Crew, bus: &Net) -> Outcome<Duration> {
+    let bus = bus.clone();
+    crew.does(DESK, "bus: an event is flushed", async move {
+        let since = rt::now();
+        bus.emit_to(0, [7u8])?;
+        bus.flush().await.map(|_| rt::now().since(since))
+    })
+}
+
+/// The bus has come there while it was the only one that served.
+pub(super) fn strict(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let first = hosts(crew, 1)?;
+    let bus = builds(crew)?;
+    flushes(crew, &bus)?;
+    let (_strict, mesh, right) = (hosts(crew, 2)?, crew.mesh(2)?, crew.case([Right::Read, Right::Write]));
+    let guard = VOTERS.map(|node| crew.id(node)).into_iter().fold(Guard::new([right]), Guard::by);
+    crew.does(2, "error: a guard is set", async move { mesh.guard(BUS, guard).await })?;
+    crew.on(1, "error: a machine runs", async move { drop(first) })?;
+    crew.world.run_for(WATCH)?;
+    let poll = |bus: Net| async move { bus.poll(PollRequest::default()).await.map(|page| page.events.len()) };
+    _ = crew.on(DESK, "bus: a poll ends", poll(bus.clone()))?;
+    let _other = hosts(crew, 3)?;
+    crew.world.run_for(WATCH)?;
+    flushes(crew, &bus)?;
+    let count = crew.does(DESK, "bus: it reads at a member that lets it", poll(bus))?;
+    crew.equal("bus: it finds what it has flushed", count, 2)
+}
+
+/// They open the name anew one after the other, so one of them always serves. The bus only writes, and so looks for no nearer member.
+pub(super) fn rolling(crew: &mut Crew) -> Outcome {
+    const FAR: Duration = ms(400);
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.world.set_links(DESK, 3, &LinkConfig::delay(FAR));
+    crew.world.set_links(3, DESK, &LinkConfig::delay(FAR));
+    let (mut near, _far) = (vec![(1, hosts(crew, 1)?), (2, hosts(crew, 2)?)], hosts(crew, 3)?);
+    crew.world.run_for(3 * WATCH)?;
+    let bus = builds(crew)?;
+    for _ in 0..4 {
+        flushes(crew, &bus)?;
+        crew.world.run_for(2 * WATCH)?;
+        let (node, host) = near.remove(0);
+        crew.on(node, "error: a machine runs", async move { drop(host) })?;
+        flushes(crew, &bus)?;
+        near.push((node, hosts(crew, node)?));
+    }
+    let quickest = flushes(crew, &bus)?.min(flushes(crew, &bus)?);
+    crew.holds(&format!("bus: it is at a near member; a flush takes {quickest:?}"), quickest < FAR)
 }
 
 /// The mesh still shows that one, which has lost its power or closed the name.

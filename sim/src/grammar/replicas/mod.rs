@@ -81,7 +81,6 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     }
     let truth = Truth::new((0..plan.nodes).map(|node| identity(plan.seed, node).id()).collect());
     if work.trims {
-        truth.allow_gaps();
         truth.enter(Phase::Founding);
     }
     let has_other = work.latecomers().is_some() || work.misses_founder();

@@ -184,7 +184,12 @@ impl Promises {
             return Ok(());
         }
         *due = now + LOOK;
-        are_synced(self.disks.of(node, has_snapshots).iter().flat_map(Disk::changed))
+        let folders = self.disks.of(node, has_snapshots);
+        // That does harm only if it comes behind the last write of the next one.
+        if let Some(name) = folders.iter().find_map(Disk::overtaken) {
+            return Err(format!("durable: a task writes to {name} when the next one has begun with that"));
+        }
+        are_synced(folders.iter().flat_map(Disk::changed))
     }
 
     fn sent(&mut self, now: Duration, node: u32, to: Option<u32>, data: &[u8]) -> Verdict {

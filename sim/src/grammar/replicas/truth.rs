@@ -146,6 +146,11 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// Whether its disk may have failed in the present opening.
+    pub const fn may_have_failed(&self) -> bool {
+        self.may_fail && !self.is_late
+    }
+
     /// Its log is closed, or its machine has crashed.
     pub fn closed(&mut self) {
         let Self { disk, may_fail, reached, is_damaged, is_cut_back, has_backup, openings, life, .. } = *self;
@@ -221,8 +226,10 @@ struct Book {
     /// The last record of each opening among them.
     newest: BTreeMap<(u32, u32), u64>,
     archive: Archive,
-    /// Records of an opening may be missing between others.
-    has_gaps: bool,
+    /// The openings that have given up records in doubt, as they fell behind what others had removed. Those may be missing, or come later.
+    unsure: BTreeSet<(u32, u32)>,
+    /// Who has called `barrier`, when, and the position.
+    barriers: Vec<(u32, Duration, u64)>,
     /// By term: who leads, and in which of its openings if it has said so itself.
     leaders: BTreeMap<u64, (EntityId, Option<u32>)>,
     /// All that anybody has asked to vote.
@@ -243,8 +250,7 @@ impl Book {
 
     /// Whether each caller of `latest` was told a position behind all that its node had appended, confirmed or not.
     fn has_own_records(&self) -> Result<(), Broken> {
-        // Records in doubt may come later.
-        for (writer, call, latest) in self.latest.iter().filter(|_| !self.has_gaps) {
+        for (writer, call, latest) in self.latest.iter().filter(|it| !self.unsure.contains(&it.0)) {
             let mut later = self.records.range(latest + 1..).filter_map(|(at, (record, _))| {
                 self.calls.get(*record as usize).filter(|it| it.0 == *writer).map(|it| (at, record, it.1))
             });
@@ -252,6 +258,20 @@ impl Book {
                 let what =
                     format!("latest: it is {latest}, and record {record} that it had appended is at {at}");
                 return Err(Broken::at(writer.0, what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether nothing came behind a barrier that its node had appended before, in whichever opening.
+    fn holds_barriers(&self) -> Result<(), Broken> {
+        for (node, call, barrier) in &self.barriers {
+            let is_earlier = |record: u64| {
+                self.calls.get(record as usize).is_some_and(|((by, _), time, _)| by == node && time < call)
+            };
+            if let Some((at, (record, _))) = self.records.range(barrier + 1..).find(|it| is_earlier(it.1.0)) {
+                let what = format!("barrier: it is at {barrier}, and record {record} from before it at {at}");
+                return Err(Broken::at(*node, what));
             }
         }
         Ok(())
@@ -330,11 +350,6 @@ impl Truth {
         self.book().phase = phase;
     }
 
-    /// A writer that falls behind what others have removed gives up the records that are in doubt, and goes on with the next ones.
-    pub fn allow_gaps(&self) {
-        self.book().has_gaps = true;
-    }
-
     /// All faults have ended.
     pub fn heals(&self) {
         let mut book = self.book();
@@ -350,7 +365,7 @@ impl Truth {
     /// Whether its disk excuses an error of a node: not in an opening that began after healing, nor once all have written again.
     pub fn excuses(&self, node: u32) -> bool {
         let Book { members, phase, .. } = &*self.book();
-        members[node as usize].may_fail && !members[node as usize].is_late && *phase < Phase::Orders
+        members[node as usize].may_have_failed() && *phase < Phase::Orders
     }
 
     pub fn is(&self, phase: Phase) -> bool {
@@ -521,12 +536,13 @@ impl Truth {
 
     /// A node has another status. Answers whether it has just begun to lead.
     pub fn sees(&self, node: u32, status: &Status) -> Result<bool, String> {
-        let Book { ids, members, leaders, log, .. } = &mut *self.book();
+        let Book { ids, members, leaders, log, unsure, .. } = &mut *self.book();
         if status.log.is_some_and(|number| *log.get_or_insert(number) != number) {
             return Err("one: two logs were founded".into());
         }
         let (member, term) = (&mut members[node as usize], status.term);
         member.status = status.clone();
+        unsure.extend((status.unsure > 0).then_some((node, member.openings)));
         let Some(leader) = status.leader else { return Ok(false) };
         let (first, opening) = leaders.entry(term).or_insert((leader, None));
         if *first != leader {
@@ -627,6 +643,11 @@ impl Truth {
         self.ends_at(call, latest)
     }
 
+    /// A `barrier` that began then has come to this position.
+    pub fn is_barred(&self, node: u32, call: Duration, position: u64) {
+        self.book().barriers.push((node, call, position));
+    }
+
     /// From now on it looks into these: for records only if none are trimmed.
     pub fn watches(&self, work: &Work, folders: Vec<[Disk; 2]>) {
         let mut book = self.book();
@@ -693,7 +714,7 @@ impl Truth {
 
     /// A node reads the record that follows the one at `before`.
     pub fn reads(&self, before: u64, position: u64, record: u64) -> Verdict {
-        let Book { calls, records, newest, has_gaps, .. } = &mut *self.book();
+        let Book { calls, records, newest, unsure, .. } = &mut *self.book();
         match records.range(before + 1..).next().map(|(at, (record, _))| (*at, *record)) {
             Some(next) if next == (position, record) => return Ok(()),
             Some((at, _)) if at < position => {
@@ -727,7 +748,7 @@ impl Truth {
         // Also one whose receipt nobody has looked at.
         let is_missing = |other: &u64| matches!(calls[*other as usize], (by, _, None) if by == *writer);
         let missing = (previous.map_or(0, |previous| previous + 1)..record).find(is_missing);
-        if let Some(missing) = missing.filter(|_| !*has_gaps) {
+        if let Some(missing) = missing.filter(|_| !unsure.contains(writer)) {
             return Err(format!(
                 "once: record {record} is at {position}, without record {missing} of its node"
             ));
@@ -772,7 +793,8 @@ impl Truth {
     pub fn has_set_aside(&self, node: u32) -> Verdict {
         let Book { members, records, calls, .. } = &*self.book();
         let member = &members[node as usize];
-        let Some(aside) = member.aside.as_ref().filter(|_| !member.may_fail && !member.is_damaged) else {
+        let Some(aside) = member.aside.as_ref().filter(|_| !member.may_have_failed() && !member.is_damaged)
+        else {
             return Ok(());
         };
         let read: BTreeSet<u64> = records.values().map(|(record, _)| *record).collect();
@@ -902,6 +924,7 @@ impl Checker for Truth {
         let book = self.book();
         book.stacked.jobs.check(&book.lenders()).map_err(Broken::somewhere)?;
         book.has_own_records()?;
+        book.holds_barriers()?;
         let checked = book.history().and_then(|history| history.check());
         checked.map_err(|what| Broken::somewhere(format!("linearizable: {what}")))
     }

@@ -767,7 +767,7 @@ impl User {
 
     /// A receipt has failed. Closing is a reason for that only when its time is over.
     fn gives_up(&self, record: u64) {
-        let closing = self.truth.of(self.node, |it| it.closing.filter(|_| !it.may_fail));
+        let closing = self.truth.of(self.node, |it| it.closing.filter(|_| !it.may_have_failed()));
         if let Some(waited) = closing.map(|since| rt::now().since(since)).filter(|time| *time < LINGER) {
             self.judge(Err(format!("closed: record {record} is given up after {waited:?}")));
         }
@@ -850,8 +850,12 @@ impl User {
                 let pause = self.work.rtt() * rng.range(10, 29) as u32 / 10;
                 drop(rt::spawn(self.clone().asks_meanwhile(log.clone(), pause)));
             }
-            // A barrier promises the same, and leaves records that no reader sees.
-            let latest = if rng.chance(250_000) { log.barrier().await? } else { log.latest().await? };
+            // A barrier promises the same and more, and leaves records that no reader sees.
+            let latest = if rng.chance(250_000) {
+                log.barrier().await.inspect(|at| self.truth.is_barred(self.node, call, *at))?
+            } else {
+                log.latest().await?
+            };
             // Who begins behind removed records does not see what became of its own.
             if !self.work.trims && !self.truth.is(Phase::Errands) {
                 let aside: BTreeSet<u64> = log.aside().iter().filter_map(|it| number(&it.value)).collect();

@@ -25,9 +25,13 @@ pub(super) const LINGER: Duration = ms(5_000);
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x7265_706c;
 
-/// A record is its number, again and again.
+/// A record is its number, again and again. The last of several words says how many there are.
 pub(super) fn body(record: u64, words: u64) -> Vec<u8> {
-    record.to_le_bytes().repeat(words as usize)
+    let mut bytes = record.to_le_bytes().repeat(words as usize);
+    if let Some(last) = bytes.last_chunk_mut().filter(|_| words > 1) {
+        *last = (!words).to_le_bytes();
+    }
+    bytes
 }
 
 pub(super) fn number(bytes: &[u8]) -> Option<u64> {
