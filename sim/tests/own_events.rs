@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use net_proto::storage::StoreOp;
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::log::{Entry, Start};
 use net_sdk::net::{EventHost, Hosting, PollRequest};
 use net_sdk::{Net, rt};
 use net_sim::LinkConfig;
@@ -186,4 +188,42 @@ fn a_poll_that_crosses_two_moves_misses_no_flushed_event() {
         assert!(got.contains(&(0, true)), "it has missed its moment: {got:?}");
         assert!(!got.contains(&(0, false)), "a poll has found nothing, and said that no more comes: {got:?}");
     }
+}
+
+/// Each is a batch of its own, as it has another name than the one before. The plane takes those out and puts them back in steps.
+#[test]
+fn a_new_member_gets_thousands_of_batches_from_a_snapshot() {
+    const COUNT: u32 = 7_000;
+    let mut all = Machines::new(&[""; 3]);
+    let open = |all: &mut Machines, at: u32| {
+        all.open([at], |log| log.voters([id(0)]).keep(64 << 10));
+        let opening = all.node(at).channel("plant/*").on(&all.log(at)).open();
+        all.on(at, async { opening.await.expect("it opens") })
+    };
+    let (first, log) = (open(&mut all, 0), all.log(0));
+    all.on(0, async move {
+        for number in 0..COUNT {
+            first.publish(["plant/a", "plant/b"][number as usize % 2], &number).expect("room");
+            if number % 100 == 99 {
+                first.stored().await.expect("they are committed");
+            }
+        }
+        let last = log.last();
+        while matches!(log.tail(Start::At(last)).next().await, Ok(Entry::Record(_))) {
+            log.append(vec![7u8; 64 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+    let (_second, mesh) = (open(&mut all, 1), all.node(2));
+    let numbers = all.on(2, async move {
+        let (mut items, mut numbers) =
+            (mesh.subscribe("plant/*").after(Cursor::default()).await.unwrap(), Vec::new());
+        while numbers.last() != Some(&(COUNT - 1)) {
+            let Some(Item::Event(event)) = items.next().await else {
+                panic!("a loss behind {:?}", numbers.last())
+            };
+            numbers.push(event.json::<u32>().expect("a number"));
+        }
+        numbers
+    });
+    assert!(numbers.into_iter().eq(0..COUNT));
 }

@@ -335,6 +335,13 @@ impl Keeper {
         self.ports.command(command).await.map_err(|_| LogError::Closed)
     }
 
+    /// The same for what is answered.
+    async fn call(&self, what: impl FnOnce(u64) -> Keeping) -> Result<Event, LogError> {
+        let (call, name) = (self.feed.number(), self.name.clone());
+        let command = |answer| Command::Replicated { call, name, what: what(answer) };
+        self.ports.call(command).await.map_err(|_| LogError::Closed)
+    }
+
     fn complain(&self, why: &LogError) -> Why {
         if *why != LogError::Closed {
             tracing::error!(%why, name = %self.name, "events cannot be kept in their replicated log");
@@ -565,13 +572,15 @@ impl Keeper {
         Ok(was_unused)
     }
 
-    /// What the records that the plane was given have come to.
+    /// What the records that the plane was given have come to. Only the end of the name may drop the future.
     async fn image(&self) -> Result<Box<Image>, LogError> {
-        let (call, name) = (self.feed.number(), self.name.clone());
-        let shown =
-            self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Show { answer } });
-        let Ok(Event::Image { image: Some(image), .. }) = shown.await else { return Err(LogError::Closed) };
-        Ok(image)
+        loop {
+            match self.call(|answer| Keeping::Show { answer }).await? {
+                Event::Due { .. } => {}
+                Event::Image { image: Some(image), .. } => return Ok(image),
+                _ => return Err(LogError::Closed),
+            }
+        }
     }
 
     /// Goes on from a snapshot, which has to reach the last record that the copy lacks. Whether there is one.
@@ -584,10 +593,13 @@ impl Keeper {
         let Snapshot { progress, state, .. } = snapshot;
         let at = progress.through();
         let image = rt::blocking(move || record_value::<Box<Image>>(Image::VERSION, at, &state)).await;
-        let image = image.map_err(|_| LogError::Closed)??;
+        let mut image = image.map_err(|_| LogError::Closed)??;
         // As at the member that made it: so the next one is the same on all, and nobody has to fetch it.
         (reading.at, reading.pace) = (at, Pace::after(image.bytes()));
         reading.tail = self.log.tail(Start::At(at.saturating_add(1)));
+        while let Some(part) = image.first_part().map(Box::new) {
+            self.call(|answer| Keeping::Prepare { answer, part }).await?;
+        }
         self.tell(Keeping::Restore(image)).await
     }
 
@@ -676,10 +688,7 @@ impl Keeper {
     /// Tells the plane whether this node may add events, for as long as it does.
     async fn ask(&self) -> Result<(), LogError> {
         loop {
-            let (call, name) = (self.feed.number(), self.name.clone());
-            let writes =
-                self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Watch { answer } });
-            writes.await.map_err(|_| LogError::Closed)?;
+            self.call(|answer| Keeping::Watch { answer }).await?;
             self.tell(Keeping::Bar(self.bar().await?)).await?;
         }
     }
@@ -687,10 +696,7 @@ impl Keeper {
     /// Whenever readers are ahead of this member, finds out whether that is because it lags.
     async fn inquire(&self, given: &AtomicU64) -> Result<(), LogError> {
         loop {
-            let (call, name) = (self.feed.number(), self.name.clone());
-            let due =
-                self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Doubt { answer } });
-            due.await.map_err(|_| LogError::Closed)?;
+            self.call(|answer| Keeping::Doubt { answer }).await?;
             // Each question goes to a majority.
             pause(&self.log.mesh, CUT_OFF).await;
             self.has_latest(Some(given)).await?;

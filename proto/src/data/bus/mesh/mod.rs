@@ -293,7 +293,7 @@ pub enum Event {
         /// `None`: the name is not kept any more.
         image: Option<alloc::boxed::Box<Image>>,
     },
-    /// The answer to [`Keeping::Watch`], and to [`Keeping::Doubt`].
+    /// The answer to [`Keeping::Watch`] and [`Keeping::Doubt`], and to a step of [`Keeping::Show`] or [`Keeping::Prepare`].
     Due {
         /// The call.
         call: u64,

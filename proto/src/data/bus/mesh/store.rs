@@ -180,6 +180,8 @@ pub(super) struct Store {
     dated: Option<Instant>,
     limits: Limits,
     shards: BTreeMap<Shard, Kept>,
+    /// See [`Self::prepare`].
+    prepared: Option<Box<Self>>,
     lives: BTreeMap<Life, Had>,
     clock: u64,
     /// The latest life of each producer that wrote to a shard, of at most [`MAX_LIVES`].
@@ -252,6 +254,7 @@ impl Store {
             dated: None,
             limits,
             shards: BTreeMap::new(),
+            prepared: None,
             lives: BTreeMap::new(),
             clock: 0,
             latest: BTreeMap::new(),

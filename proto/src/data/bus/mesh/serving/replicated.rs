@@ -66,10 +66,18 @@ pub enum Keeping {
         /// It was there before the name was kept here: its events count as having come when they were made.
         is_old: bool,
     },
-    /// What the records so far have come to. Answered by [`Event::Image`].
+    /// What the records so far have come to. Answered by [`Event::Image`]; if that is large, at first by [`Event::Due`], which is a request to ask
+    /// again before the next record.
     Show {
         /// The number under which the answer comes.
         answer: u64,
+    },
+    /// A [part](Image::first_part) of the image that is restored next. Answered by [`Event::Due`].
+    Prepare {
+        /// The number under which the answer comes.
+        answer: u64,
+        /// The part.
+        part: Box<Image>,
     },
     /// The next records are gone, and have come to this.
     Restore(Box<Image>),
@@ -134,6 +142,11 @@ impl Image {
     /// Whether it has any event.
     pub fn has_events(&self) -> bool {
         self.events.bytes() > 0
+    }
+
+    /// Takes some of its events out, for as long as it has more than a node should put back in one step. [`Keeping::Prepare`] takes them.
+    pub fn first_part(&mut self) -> Option<Self> {
+        Some(Self { events: self.events.first_part()?, groups: Lent::default() })
     }
 
     /// About how many bytes it takes.
@@ -242,6 +255,8 @@ struct Logged {
     waiting: VecDeque<(Waiter, Shard, Bytes)>,
     bytes: usize,
     lending: Lending,
+    /// How far [`Keeping::Show`] has come.
+    shown: Contents,
 }
 
 /// Whether this node may write there itself.
@@ -356,13 +371,8 @@ impl Serving {
     /// One of them says something. What an earlier keeper of the name says counts for nothing.
     pub fn keeping(&mut self, now: Instant, call: u64, name: String, what: Keeping) {
         if let Keeping::Show { answer } = what {
-            let both =
-                self.topics.get(&name).zip(self.logs.all.get(&name).filter(|logged| logged.call == call));
-            let image = both.map(|(topic, logged)| Image {
-                events: topic.store.contents(),
-                groups: logged.lending.lent(),
-            });
-            return self.logs.told.push_back(Event::Image { call: answer, image: image.map(Box::new) });
+            let shown = self.show(call, &name, answer);
+            return self.logs.told.push_back(shown);
         }
         if let Keeping::Begin { hosting, major, keeper, node } = what {
             let fits = if (1..=MAX_NAME).contains(&name.len()) { Ok(()) } else { Err(Why::Limit) };
@@ -376,6 +386,9 @@ impl Serving {
             }
             return self.logs.told.push_back(Event::Hosted { call, refused });
         }
+        if let Keeping::Prepare { answer, .. } = what {
+            self.logs.told.push_back(Event::Due { call: answer });
+        }
         let Some(logged) = self.logs.all.get_mut(&name).filter(|logged| logged.call == call) else { return };
         let may_lack_lender = matches!(what, Keeping::Others(_) | Keeping::Serve(true) | Keeping::Restore(_));
         logged.is_open |= matches!(what, Keeping::Serve(_) | Keeping::Late);
@@ -387,6 +400,10 @@ impl Serving {
                 Ok(_) => {}
                 Err(_) => self.noted(&name, &record),
             },
+            Keeping::Prepare { part, .. } => {
+                let Some(topic) = self.topics.get_mut(&name) else { return };
+                topic.store.prepare(now, self.disks.unix(now), part.events);
+            }
             Keeping::Restore(image) => self.leap(now, &name, *image),
             Keeping::Others(others) => logged.lending.others = others,
             Keeping::Bar(bar) => {
@@ -434,6 +451,19 @@ impl Serving {
         if may_lack_lender {
             self.claim_unread(&name);
         }
+    }
+
+    /// The answer to [`Keeping::Show`].
+    fn show(&mut self, call: u64, name: &str, answer: u64) -> Event {
+        let logged = self.logs.all.get_mut(name).filter(|logged| logged.call == call);
+        let Some((topic, logged)) = self.topics.get(name).zip(logged) else {
+            return Event::Image { call: answer, image: None };
+        };
+        if !topic.store.show(&mut logged.shown) {
+            return Event::Due { call: answer };
+        }
+        let image = Image { events: mem::take(&mut logged.shown), groups: logged.lending.lent() };
+        Event::Image { call: answer, image: Some(Box::new(image)) }
     }
 
     /// Goes on behind records that are gone. Readers get what they lack, as far as it is still kept.

@@ -55,7 +55,7 @@ fn read(of: &str, record: &[u8]) -> Option<(Lender, Option<Left>)> {
 }
 
 /// What the notes of a log have come to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lent {
     lender: Lender,
     places: Vec<([u8; 16], Vec<u8>)>,
