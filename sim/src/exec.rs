@@ -179,6 +179,8 @@ struct State {
     buffers: Vec<Vec<u8>>,
     works: VecDeque<Work>,
     has_slow_work: bool,
+    /// Of a million tasks that are ready so many run later.
+    late: u32,
     disks: BTreeMap<(u32, PathBuf), Disk>,
     /// Faults of disks that last, for disks that are opened later.
     disk_faults: BTreeMap<(u32, usize), DiskFault>,
@@ -232,8 +234,6 @@ impl State {
 /// The executor of one world.
 pub(crate) struct Exec {
     seed: u64,
-    /// Of a million tasks that are ready so many run later.
-    late: u32,
     home: ThreadId,
     state: Mutex<State>,
 }
@@ -268,7 +268,12 @@ pub(crate) struct Ran {
 
 impl Exec {
     pub(crate) fn new(seed: u64, late: u32) -> Arc<Self> {
-        Arc::new(Self { seed, late, home: thread::current().id(), state: Mutex::default() })
+        let state = Mutex::new(State { late, ..State::default() });
+        Arc::new(Self { seed, home: thread::current().id(), state })
+    }
+
+    pub(crate) fn set_late(&self, late: u32) {
+        self.state().late = late;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -471,7 +476,7 @@ impl Exec {
             state.host(host).held.push(id);
             return true;
         }
-        if !chance(drawn, self.late) {
+        if !chance(drawn, state.late) {
             return false;
         }
         if let Some(task) = state.task(id) {

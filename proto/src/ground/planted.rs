@@ -180,7 +180,6 @@ bugs! {
     NoReserve: "records take the room that the snapshot needs without which they cannot be removed",
     // From here on of what stands between a replica and its files, lanes and callers: see `of_copies`.
     WrittenEarly: "a replica takes the first answer of its disk for the last",
-    FetchesOverlap: "a fetch that was given up writes into the snapshot that the next one has fetched",
     ReaderRevives: "a snapshot is removed while it is still read for another member, which leaves an empty file of its name",
     OlderForgotten: "a copy relies on what a failed sync forgot, if an empty file follows it",
     ReplacedStay: "records that a leader replaced stay in memory",
@@ -314,6 +313,7 @@ bugs! {
     CursorRoams: "a reader whose cursor is ahead of all members takes its bus from one to the next",
     RefusalStays: "a bus stays with a member whose own guard refuses it, though others would serve it",
     FailureOutlasts: "a bus passes over a near member that has failed it long ago",
+    FetchesOverlap: "a fetch that was given up writes into the snapshot that the next one has fetched",
     LevelLeft: "a recovery leaves a state behind whose snapshot ends with the records of its copy",
     SkippedUntold: "a caller without a copy is not told which records a snapshot lacks",
     NeverHealed: "a state stays without records though another member has one with them open",

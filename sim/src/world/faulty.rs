@@ -168,6 +168,11 @@ impl World {
         self.exec.make_work_slow();
     }
 
+    /// Changes [`WorldConfig::late_tasks`](super::WorldConfig::late_tasks) from now on.
+    pub fn set_late_tasks(&mut self, ppm: u32) {
+        self.exec.set_late(ppm);
+    }
+
     pub(crate) fn disks(&self) -> Disks {
         Disks(self.exec.clone())
     }

@@ -494,6 +494,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the cursor of a reader is ahead of all members", outdated::roaming),
     ("one member has a guard of its own against a bus", outdated::strict),
     ("the two members next to a bus are restarted in turn", outdated::rolling),
+    ("a fetch that was given up is slow to end", spoiled::overlapping),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

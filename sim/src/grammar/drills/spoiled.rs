@@ -1,10 +1,12 @@
 //! A snapshot turns out to be damaged or unreadable, at each of the moments at which somebody reads it.
 
 use net_sdk::RemoteState;
+use net_sdk::log::LogError;
 
 use super::crew::{Crew, DESK, KEEP, LARGE, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
 use super::tally::{Kind, LENIENT, OLD, Tally};
+use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
 /// All voters have trimmed behind one snapshot, and no state is left that could make another.
@@ -207,4 +209,25 @@ pub(super) fn behind_larger(crew: &mut Crew) -> Outcome {
     crew.equal("same: a snapshot that is fetched has the size of its source", taken, given)?;
     crew.compute(&[3], OLD)?;
     crew.agree(&[3], &[])
+}
+
+/// Snapshots are replaced while members fetch them, and the machines are so busy that a fetch which was given up may outlive the next one.
+pub(super) fn overlapping(crew: &mut Crew) -> Outcome {
+    const AT_ONCE: u64 = 4;
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(2)));
+    crew.world.set_late_tasks(100_000);
+    let log = crew.log(1);
+    let ends = crew.does(1, "available: records are confirmed", async move {
+        let (records, mut ends) = (vec![Kind::Plain.record(LARGE); AT_ONCE as usize], Vec::new());
+        for _ in 0..100 {
+            ends.push(log.append_all(&records)?.await?);
+        }
+        Ok::<_, LogError>(ends)
+    })?;
+    crew.world.set_late_tasks(0);
+    crew.records.extend(ends.iter().flat_map(|end| end + 1 - AT_ONCE..=*end).map(|at| (at, Kind::Plain)));
+    crew.compute(&[2, 3], OLD)?;
+    crew.agree(&VOTERS, &[])
 }
