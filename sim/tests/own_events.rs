@@ -8,7 +8,7 @@ use net_proto::storage::StoreOp;
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::log::{Entry, Start};
 use net_sdk::net::{EventHost, Hosting, PollRequest};
-use net_sdk::{Net, rt};
+use net_sdk::{Guard, Net, Right, rt};
 use net_sim::LinkConfig;
 
 use crate::common::machines::{Machines, id};
@@ -225,4 +225,24 @@ fn a_new_member_gets_thousands_of_batches_from_a_snapshot() {
         numbers
     });
     assert!(numbers.into_iter().eq(0..COUNT));
+}
+
+/// No member lets the bus read, and then the nearest does not let it write either.
+#[test]
+fn a_poll_that_all_refuse_does_not_tie_a_writer_to_its_member() {
+    let mut all = Machines::apart(&[""; 4], |a, b| if (a, b) == (0, 3) { MS } else { 10 * MS });
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let _hosts = [0, 1, 2].map(|at| host(&mut all, at));
+    all.run_for(secs(15));
+    let bus = bus(&mut all, 3);
+    let guard = |all: &mut Machines, at: u32, rights: &[Right]| {
+        let (mesh, guard) = (all.node(at), Guard::new(rights.iter().copied()).by(id(at)));
+        all.on(at, async move { mesh.guard("readings", guard).await.unwrap() });
+        all.run_for(secs(2));
+    };
+    (0..3).for_each(|at| guard(&mut all, at, &[Right::Read]));
+    let its = bus.clone();
+    assert!(all.on(3, async move { its.poll(PollRequest::default()).await.is_err() }));
+    guard(&mut all, 0, &[Right::Read, Right::Write]);
+    flush(&mut all, 3, &bus, 1);
 }

@@ -28,7 +28,7 @@ use crate::call::CROSSED;
 use crate::port::{Events, Port};
 use crate::replicated::mark::{Looks, Mark, timely};
 use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
-use members::{Linked, Turns, members};
+use members::{Asked, Linked, Turns, members};
 use own::Own;
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
@@ -203,7 +203,7 @@ pub struct MeshAdapter {
     turns: Mutex<Turns>,
     /// What the members have acknowledged.
     own: Arc<Own>,
-    /// It has asked for events, or opened a link: a member has to let it do that.
+    /// It may read, or write, as far as it has tried: the next member has to let it do that, too.
     reads: AtomicBool,
     writes: AtomicBool,
     /// How often that has failed. While the member that it reads is late, the others take turns by this.
@@ -503,8 +503,7 @@ impl MeshAdapter {
             if !shards.is_none_or(|shards| shards.iter().any(lies_here)) {
                 return Ok(Vec::new());
             }
-            self.reads.store(true, Ordering::Relaxed);
-            let mut ends = self.or_leave(host, &[], self.ends(host, false)).await?;
+            let mut ends = self.or_leave(host, Asked::Read(&[]), self.ends(host, false)).await?;
             ends.retain(|(shard, _)| lies_here(shard) && shards.is_none_or(|shards| shards.contains(shard)));
             Ok(ends)
         });
@@ -554,8 +553,7 @@ impl MeshAdapter {
             names: Vec::new(),
         };
         let wait = if wait.is_zero() { PATIENCE } else { wait };
-        self.reads.store(true, Ordering::Relaxed);
-        self.or_leave(host, &from, self.ask(host, wait, read)).await.and_then(pages)
+        self.or_leave(host, Asked::Read(&from), self.ask(host, wait, read)).await.and_then(pages)
     }
 
     async fn read_all(
@@ -674,8 +672,7 @@ impl Adapter for MeshAdapter {
             let hosts = self.hosts();
             let read = host_of(&hosts, shard)?;
             let host = &self.writer_beside(read);
-            self.writes.store(true, Ordering::Relaxed);
-            if let Err(why) = self.or_leave(host, &[], self.ends(host, true)).await {
+            if let Err(why) = self.or_leave(host, Asked::Write, self.ends(host, true)).await {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 return Err(why.for_now());
             }

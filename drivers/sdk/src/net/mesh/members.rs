@@ -46,6 +46,14 @@ pub(super) async fn until(changes: &mut NodeWatch, holds: impl Fn() -> bool) {
     pending().await
 }
 
+/// What a question is for.
+#[derive(Clone, Copy)]
+pub(super) enum Asked<'a> {
+    /// The events behind these positions.
+    Read(&'a [(Shard, Option<Position>)]),
+    Write,
+}
+
 /// Who has failed a bus since a member last served it for a while, the latest last.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
@@ -141,24 +149,28 @@ impl MeshAdapter {
         Ok(host)
     }
 
-    /// The answer to a question, which may be for the events behind a `cursor`. If the member that the bus uses refuses, as it lags or has
+    /// The answer to a question. If the member that the bus uses refuses, as it lags or has
     /// a guard of its own, the bus goes to one that would not; and the error says to try again.
     pub(super) async fn or_leave<T>(
         &self,
         host: &Ticket,
-        cursor: &[(Shard, Option<Position>)],
+        asked: Asked<'_>,
         question: impl Future<Output = Result<T, AdapterError>>,
     ) -> Result<T, AdapterError> {
         let is_used = || self.member() == Some(host.entity);
         let was_used = is_used();
         let answer = question.await;
+        if matches!(answer, Ok(_) | Err(AdapterError::Denied(_))) {
+            let may = if matches!(asked, Asked::Write) { &self.writes } else { &self.reads };
+            may.store(answer.is_ok(), Ordering::Relaxed);
+        }
         if self.log().is_none() || !matches!(answer, Err(AdapterError::Conflict(_) | AdapterError::Denied(_)))
         {
             return answer;
         }
         let others = self.members().into_iter().map(|it| it.id).filter(|id| *id != host.entity);
         for other in others.take_while(|_| is_used() && !net_proto::planted!(RefusalStays)) {
-            let is_willing = Box::pin(self.within(PROBE, "", self.is_willing(other, cursor))).await;
+            let is_willing = Box::pin(self.within(PROBE, "", self.is_willing(other, asked))).await;
             if (matches!(is_willing, Ok(true)) || net_proto::planted!(CursorRoams)) && is_used() {
                 self.change_host(host.entity, other);
             } else {
@@ -172,14 +184,16 @@ impl MeshAdapter {
         })
     }
 
-    /// Whether a member takes this cursor, and lets the bus do all that it does. Else the bus could go back and forth for ever, and each move
+    /// Whether a member would answer that question, and lets the bus do all that it may now. Else the bus could go back and forth for ever, and each move
     /// breaks the links of its writers.
-    async fn is_willing(&self, member: EntityId, cursor: &[(Shard, Option<Position>)]) -> bool {
-        for (does, write) in [(&self.reads, false), (&self.writes, true)] {
-            if does.load(Ordering::Relaxed) && self.ends(&places::by_id(member), write).await.is_err() {
+    async fn is_willing(&self, member: EntityId, asked: Asked<'_>) -> bool {
+        for (may, write) in [(&self.reads, false), (&self.writes, true)] {
+            let is_needed = may.load(Ordering::Relaxed) || write == matches!(asked, Asked::Write);
+            if is_needed && self.ends(&places::by_id(member), write).await.is_err() {
                 return false;
             }
         }
+        let Asked::Read(cursor) = asked else { return true };
         let ends = Vec::from_iter(cursor.iter().filter_map(|(shard, at)| Some((*shard, (*at)?))));
         self.admits(member, &ends).await
     }
