@@ -58,6 +58,7 @@ use steer::{Standing, Steering};
 use trim::Trimming;
 
 pub use failure::Failure;
+pub use mend::LEARNERS;
 
 /// How long a full disk is left alone, and how long a log rests before it is sealed.
 const REST: Duration = Duration::from_secs(1);

@@ -58,7 +58,7 @@ pub use beside::{REACHED, is_cut_short, is_note_of};
 pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
 pub use lineage::Lineage;
-pub use log::{Failure, Opening, Replicated, Told};
+pub use log::{Failure, LEARNERS, Opening, Replicated, Told};
 pub use message::{Message, Stamp, Wish, is_submit, message_samples, steering_samples};
 pub use missing::{Missing, is_gap};
 pub use notes::{Note, Stage, Standing, Standings, Step};

@@ -7,6 +7,8 @@ use super::crew::{
     ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::tally::{self, Kind, LENIENT, NEW, OLD, Tally};
+use crate::LinkConfig;
+use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
 /// The voters lose a record in the middle, and its position is the answer.
@@ -74,6 +76,28 @@ pub(super) fn awaited(crew: &mut Crew) -> Outcome {
     let state = crew.succeeds("lost: the wait for a voter ends", &calls[0])?;
     crew.states.insert(1, state);
     crew.agree(&[1], if is_back { &[] } else { &[Kind::Marked] })
+}
+
+/// The only voter opens before any lane does, and its program reads at once. Or that learner is gone, and is not waited for long.
+pub(super) fn at_learner(crew: &mut Crew) -> Outcome {
+    let voter = crew.id(1);
+    crew.open_as(&[1, 2], &|log| log.voters([voter]))?;
+    for kind in [Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain] {
+        crew.appends(1, kind, 0)?;
+        crew.world.run_for(WATCH / 8)?;
+    }
+    crew.latest(2)?;
+    crew.kills(1);
+    crew.damages(1, &Kind::Marked.record(0))?;
+    let is_there = crew.case([true, false]);
+    if is_there {
+        crew.world.set_links(1, 2, &LinkConfig::delay(ms(100)));
+    } else {
+        crew.kills(2);
+    }
+    crew.open(&[1])?;
+    crew.compute(&[1], LENIENT)?;
+    crew.agree(&[1], if is_there { &[] } else { &[Kind::Marked] })
 }
 
 /// A new member gets that of another one, or one that is made anew.

@@ -2,20 +2,16 @@
 
 use std::mem;
 use std::ops::Range;
-use std::time::Duration;
 
 use async_channel::Sender;
 use net_proto::fold::Snapshot;
 use net_proto::log::Gone;
-use net_proto::replica::Status;
+use net_proto::replica::{LEARNERS, Status};
 use net_shell::storage::state::StateError;
 
 use super::{Keeper, News, Rescue};
 use crate::log::shelf::{Outdated, Wish};
 use crate::rt;
-
-/// So long after a copy is opened its learners have said what they hold, if they are there: lanes are tried at least every 6.4 s.
-const LEARNERS: Duration = Duration::from_secs(10);
 
 /// See [`Ask::Load`](super::Ask::Load).
 pub(super) struct Load {

@@ -17,10 +17,12 @@ use crate::replica::message::Message;
 use crate::replica::upkeep::{Answer, Holds, Upkeep};
 use crate::replica::{Frame, In, Kept, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 
 /// For so many seconds an old state of the only voter waits for a leader: the log may have got other voters since.
 const ALONE: u8 = 30;
+/// So long after a copy is opened its learners are heard, if they are there: lanes are tried at least every 6.4 s.
+pub const LEARNERS: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Mending {
@@ -30,6 +32,8 @@ pub(super) struct Mending {
     starved: Vec<u64>,
     /// When those are tried again, and the next second of `alone` is over.
     due: Option<Instant>,
+    /// When the copy was opened.
+    opened: Option<Instant>,
     /// The last position of which a reader has heard that it is lost.
     pub lost: u64,
     /// It is being recovered without its [`Kept`], and takes the terms from the records.
@@ -277,6 +281,9 @@ impl Replicated {
                 }
             }
         }
+        if matches!(self.phase, Phase::Keeping(..)) {
+            self.mending.opened.get_or_insert(now);
+        }
         let lost = self.mending.lost;
         self.others.values_mut().for_each(|other| other.pulls.has_damage_waiting = false);
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
@@ -358,9 +365,18 @@ impl Replicated {
             let feed = self.others.get(node).map(|it| &it.feed).filter(|feed| feed.term == replica.term());
             feed.and_then(|feed| feed.wanted).is_some_and(|(from, _)| from <= first)
         };
-        let is_lost = voters().all(lacks);
-        let is_stuck =
-            self.others.keys().any(waits) && voters().all(|it| lacks(it) || waits(it) || needs(it));
+        // A learner may have them, too. Those stay members when they have left for good, so they are not waited for without end.
+        let awaits_learner = self.mending.opened.is_some_and(|opened| now.since(opened) < LEARNERS)
+            && replica
+                .members()
+                .list
+                .iter()
+                .any(|it| !it.votes && !lacks(&it.node) && !replica.hears(&it.node))
+            && !planted!(LearnerUnasked);
+        let is_lost = !awaits_learner && voters().all(lacks);
+        let is_stuck = !awaits_learner
+            && self.others.keys().any(waits)
+            && voters().all(|it| lacks(it) || waits(it) || needs(it));
         // A follower would wait for them for ever.
         let hole = is_stuck.then(|| self.hole(first..damage.end)).flatten();
         for page in mem::take(&mut damage.pages) {
