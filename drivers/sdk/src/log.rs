@@ -125,6 +125,14 @@ impl Follower {
     }
 }
 
+/// Waits until those that nobody wants any more have written their last snapshots.
+async fn dropped_ended(followers: &Mutex<BTreeMap<&'static str, Follower>>) {
+    let followers = followers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    for follower in followers.into_values().filter(|follower| follower.wanted.is_closed()) {
+        _ = follower.running.recv().await;
+    }
+}
+
 /// A replicated log that this does not keep open.
 #[derive(Clone, Debug)]
 pub(crate) struct WeakLog {
@@ -149,10 +157,7 @@ impl WeakLog {
         if *self.folder != *folder {
             return;
         }
-        let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for follower in followers.into_values().filter(|follower| follower.wanted.is_closed()) {
-            _ = follower.running.recv().await;
-        }
+        dropped_ended(&self.followers).await;
         if self.is_leaving(folder) || self.is_closed() {
             self.ended().await;
         }
@@ -162,9 +167,10 @@ impl WeakLog {
     pub(crate) async fn ended(&self) {
         self.closed().await;
         self.shelf.ended().await;
+        dropped_ended(&self.followers).await;
     }
 
-    /// Whether it has.
+    /// Whether it has, but for those of folds.
     pub(crate) fn has_ended(&self) -> bool {
         self.is_closed() && self.shelf.asks.is_closed()
     }
@@ -324,21 +330,17 @@ impl Log {
 
     /// Waits until the states that nobody wants any more have written their last snapshots.
     pub(crate) async fn dropped_folds_ended(&self) {
-        let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for follower in followers.into_values() {
-            if follower.wanted.is_closed() {
-                _ = follower.running.recv().await;
-            }
-        }
+        dropped_ended(&self.followers).await;
     }
 
-    /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again. If the disk is
+    /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again, and folds that were dropped have written their last snapshots. If the disk is
     /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
     pub async fn close(&self) {
         self.inner.close().await;
         if let Some(shelf) = &self.shelf {
             shelf.ended().await;
         }
+        self.dropped_folds_ended().await;
     }
 }
 
