@@ -229,7 +229,12 @@ fn a_new_member_gets_thousands_of_batches_from_a_snapshot() {
 
 /// No member lets the bus read, and then the nearest does not let it write either.
 #[test]
-fn a_poll_that_all_refuse_does_not_tie_a_writer_to_its_member() {
+fn a_right_that_no_member_grants_does_not_tie_a_writer_to_its_member() {
+    [false, true].into_iter().for_each(writes_on);
+}
+
+/// It polls once: when it still may, or when it is refused.
+fn writes_on(has_read: bool) {
     let mut all = Machines::apart(&[""; 4], |a, b| if (a, b) == (0, 3) { MS } else { 10 * MS });
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
     let _hosts = [0, 1, 2].map(|at| host(&mut all, at));
@@ -240,9 +245,13 @@ fn a_poll_that_all_refuse_does_not_tie_a_writer_to_its_member() {
         all.on(at, async move { mesh.guard("readings", guard).await.unwrap() });
         all.run_for(secs(2));
     };
+    let may_poll = |all: &mut Machines| {
+        let bus = bus.clone();
+        all.on(3, async move { bus.poll(PollRequest::default()).await.is_ok() })
+    };
+    assert!(!has_read || may_poll(&mut all));
     (0..3).for_each(|at| guard(&mut all, at, &[Right::Read]));
-    let its = bus.clone();
-    assert!(all.on(3, async move { its.poll(PollRequest::default()).await.is_err() }));
+    assert!(has_read || !may_poll(&mut all));
     guard(&mut all, 0, &[Right::Read, Right::Write]);
     flush(&mut all, 3, &bus, 1);
 }

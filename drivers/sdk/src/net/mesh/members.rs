@@ -170,7 +170,7 @@ impl MeshAdapter {
         }
         let others = self.members().into_iter().map(|it| it.id).filter(|id| *id != host.entity);
         for other in others.take_while(|_| is_used() && !net_proto::planted!(RefusalStays)) {
-            let is_willing = Box::pin(self.within(PROBE, "", self.is_willing(other, asked))).await;
+            let is_willing = Box::pin(self.within(PROBE, "", self.is_willing(other, host, asked))).await;
             if (matches!(is_willing, Ok(true)) || net_proto::planted!(CursorRoams)) && is_used() {
                 self.change_host(host.entity, other);
             } else {
@@ -184,12 +184,15 @@ impl MeshAdapter {
         })
     }
 
-    /// Whether a member would answer that question, and lets the bus do all that it may now. Else the bus could go back and forth for ever, and each move
+    /// Whether a member would answer that question, and lets the bus do all that this `host` still lets it. Else the bus could go back and forth for ever, and each move
     /// breaks the links of its writers.
-    async fn is_willing(&self, member: EntityId, asked: Asked<'_>) -> bool {
+    async fn is_willing(&self, member: EntityId, host: &Ticket, asked: Asked<'_>) -> bool {
         for (may, write) in [(&self.reads, false), (&self.writes, true)] {
-            let is_needed = may.load(Ordering::Relaxed) || write == matches!(asked, Asked::Write);
-            if is_needed && self.ends(&places::by_id(member), write).await.is_err() {
+            let is_asked = write == matches!(asked, Asked::Write);
+            if (is_asked || may.load(Ordering::Relaxed))
+                && self.ends(&places::by_id(member), write).await.is_err()
+                && (is_asked || self.ends(host, write).await.is_ok())
+            {
                 return false;
             }
         }
