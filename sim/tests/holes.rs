@@ -398,6 +398,8 @@ fn a_copy_that_is_recovered_behind_a_hole_passes_on_no_list_of_the_old_log() {
     all.open([3], |log| log.learner());
     all.log(3);
     all.crash(3);
+    // So long that learner might still bring the record.
+    all.run_for(secs(10));
     all.open([0], |log| log.voters([id(1)]));
     all.run_for(2_500 * MS);
     all.crash(1);

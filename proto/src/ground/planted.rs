@@ -315,6 +315,7 @@ bugs! {
     FailureOutlasts: "a bus passes over a near member that has failed it long ago",
     FetchesOverlap: "a fetch that was given up writes into the snapshot that the next one has fetched",
     LearnerUnasked: "a copy that has just opened calls a damaged record lost before its learners have connected",
+    LossPassedOn: "a member gives up the records of a state as its leader has lost them, though another voter has them",
     LevelLeft: "a recovery leaves a state behind whose snapshot ends with the records of its copy",
     SkippedUntold: "a caller without a copy is not told which records a snapshot lacks",
     NeverHealed: "a state stays without records though another member has one with them open",

@@ -487,6 +487,12 @@ impl Snapshots {
                 .any(|(node, saved)| !unawaited.contains(&node) && lacks(saved))
     }
 
+    /// Whether this copy, whose records begin behind `gone`, has all of a fold so far, and would not behind that `base`: no snapshot that
+    /// it holds goes so far.
+    pub fn would_part(&self, gone: u64, base: u64) -> bool {
+        self.own.iter().flatten().any(|saved| has(saved, Some(&gone)) && saved.needs(base))
+    }
+
     /// The folds that are open on this node have changed.
     pub fn count_anew(&mut self) {
         self.compared.counted = None;

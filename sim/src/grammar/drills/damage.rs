@@ -1,6 +1,6 @@
 //! Records or snapshots are damaged, or cannot be read for a while.
 
-use net_sdk::log::{Entry, Gone, Start};
+use net_sdk::log::{Entry, Gone, Start, WhenFull};
 use net_sdk::{CallError, FoldError, rt};
 
 use super::crew::{
@@ -92,12 +92,34 @@ pub(super) fn at_learner(crew: &mut Crew) -> Outcome {
     let is_there = crew.case([true, false]);
     if is_there {
         crew.world.set_links(1, 2, &LinkConfig::delay(ms(100)));
+        // Longer than its turn lasts.
+        crew.folder(2, RECORDS).delay_next(ms(7_000));
     } else {
         crew.kills(2);
     }
     crew.open(&[1])?;
     crew.compute(&[1], LENIENT)?;
     crew.agree(&[1], if is_there { &[] } else { &[Kind::Marked] })
+}
+
+/// All keep their records for a state whose member is away. The leader loses its oldest file, and takes that for one which it has trimmed.
+pub(super) fn oldest_file(crew: &mut Crew) -> Outcome {
+    let when_full = crew.case([WhenFull::Trim, WhenFull::StepAside]);
+    crew.keep = KEEP;
+    crew.open_as(&VOTERS, &|log| log.when_full(when_full))?;
+    crew.compute(&[1], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.kills(1);
+    crew.floods(2)?;
+    crew.kills(3);
+    let files = crew.files(3, RECORDS, "0");
+    files.iter().take(files.len() / 2).for_each(|file| crew.removes(3, RECORDS, file));
+    crew.open_as(&[3], &|log| log.when_full(when_full))?;
+    crew.elects(3)?;
+    crew.open_as(&[1], &|log| log.when_full(when_full))?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
 }
 
 /// A new member gets that of another one, or one that is made anew.

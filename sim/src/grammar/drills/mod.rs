@@ -496,6 +496,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the two members next to a bus are restarted in turn", outdated::rolling),
     ("a fetch that was given up is slow to end", spoiled::overlapping),
     ("only a learner has a record that the only voter reads as it starts", damage::at_learner),
+    ("a leader has lost files that a state needs, whose member is away", damage::oldest_file),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

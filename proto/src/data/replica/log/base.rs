@@ -10,7 +10,7 @@ use super::{Other, Phase, Replicated};
 use crate::identity::EntityId;
 use crate::log::MAX_RUN;
 use crate::replica::upkeep::Answer;
-use crate::replica::{Frame, Hole, In, Member, Members, Place, Say};
+use crate::replica::{Frame, Hole, In, Member, Place, Say};
 use crate::time::Instant;
 
 /// So many more seconds a copy without a vote gives an archive that has stopped amid the records before a base; and any copy gives a
@@ -28,6 +28,8 @@ pub(super) struct Base {
     voters: Vec<Member>,
     /// Who may have the records: the leader, and then the nearest.
     sources: Vec<EntityId>,
+    /// It asks the other voters, too.
+    asks_all: bool,
     search: Search,
     /// Who has given the last ones. Once some have come, it asks for the next ones while it writes.
     giver: Option<EntityId>,
@@ -119,7 +121,7 @@ impl Replicated {
         }
         // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
         replica.commit(replica.kept.outline.end_of(at.term), &mut self.out);
-        let (link, voters) = (other.link, members.voters().copied().collect());
+        let (link, voters) = (other.link, Vec::from_iter(members.voters().copied()));
         let is_alike =
             |base: &Base| base.link == link && discriminant(&base.frame.say) == discriminant(&frame.say);
         if let Some(earlier) = self.base.take().filter(is_alike) {
@@ -130,8 +132,10 @@ impl Replicated {
             self.forgone.nodes.clear();
         }
         // For those of a hole the leader has asked them all.
-        let sources =
-            if let Say::Base { .. } = frame.say { self.sources(leader, &members) } else { Vec::new() };
+        let is_hole = !matches!(frame.say, Say::Base { .. });
+        // Who keeps only the newest records may have no room for all that others have.
+        let asks_all = is_hole || self.trimming.keep.is_none();
+        let sources = if is_hole { Vec::new() } else { self.sources(leader, &voters, asks_all) };
         let ((search, giver, idle, missing), has_searched) = (Default::default(), sources.is_empty());
         self.base = Some(Base {
             leader,
@@ -140,6 +144,7 @@ impl Replicated {
             at,
             voters,
             sources,
+            asks_all,
             search,
             giver,
             idle,
@@ -149,10 +154,9 @@ impl Replicated {
         None
     }
 
-    fn sources(&self, leader: EntityId, members: &Members) -> Vec<EntityId> {
-        let others = members.voters().map(|voter| voter.node).chain(self.archive.map(|(node, _)| node));
-        // Who keeps only the newest records may have no room for all that others have.
-        let others = others.filter(|node| self.trimming.keep.is_none() && *node != self.me);
+    fn sources(&self, leader: EntityId, voters: &[Member], asks_all: bool) -> Vec<EntityId> {
+        let others = voters.iter().map(|voter| voter.node).chain(self.archive.map(|(node, _)| node));
+        let others = others.filter(|node| asks_all && *node != self.me);
         let is_well = |it: &Other| it.is_up && !it.is_silent && !it.pulls.is_owed() && !it.room.is_full();
         let is_asked = |node: &EntityId| {
             !self.forgone.nodes.contains(node) || self.others.get(node).is_some_and(is_well)
@@ -183,6 +187,17 @@ impl Replicated {
         let unawaited = self.unawaited(&base);
         let is_covered =
             self.trimming.snapshots.cover(base.at.position, &base.leader, &unawaited) || planted!(BaseBare);
+        // The leader may have lost files, and take their records for trimmed. The others keep those for the fold, and so would this copy.
+        let may_ask_more = !has_all && base.has_searched && is_covered && !base.asks_all;
+        let has_records = self.disk.summary.visible > 0 && !planted!(LossPassedOn);
+        if may_ask_more
+            && has_records
+            && self.trimming.snapshots.would_part(self.last_missed(), base.at.position)
+        {
+            let sources = self.sources(base.leader, &base.voters, true);
+            self.base = Some(Base { sources, asks_all: true, has_searched: false, idle: 0, ..base });
+            return true;
+        }
         if !has_all && base.has_searched && is_covered && self.bridge(now, &mut base) {
             self.base = Some(base);
             return true;

@@ -21,7 +21,8 @@ use crate::time::{Duration, Instant};
 
 /// For so many seconds an old state of the only voter waits for a leader: the log may have got other voters since.
 const ALONE: u8 = 30;
-/// So long after a copy is opened its learners are heard, if they are there: lanes are tried at least every 6.4 s.
+/// So long after a copy is opened its learners are heard, if they are there: lanes are tried at least every 6.4 s. One that is heard has as long
+/// to give a damaged record.
 pub const LEARNERS: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -91,6 +92,8 @@ struct Damage {
     is_reading: bool,
     /// or the members are asked.
     search: Search,
+    /// When that began.
+    since: Option<Instant>,
     /// A patch has them, and could not be read.
     is_unread: bool,
     /// The files have a hole there: all voters were asked before, so none that is away is waited for.
@@ -345,6 +348,7 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
+        damage.since.get_or_insert(now);
         let mut heard = Vec::from_iter(self.others.iter().filter(|(node, _)| replica.hears(node)));
         heard.sort_by_key(|(node, _)| self.remoteness(node));
         if let Some(node) = damage.search.turn(now, first, heard.iter().copied()) {
@@ -365,15 +369,14 @@ impl Replicated {
             let feed = self.others.get(node).map(|it| &it.feed).filter(|feed| feed.term == replica.term());
             feed.and_then(|feed| feed.wanted).is_some_and(|(from, _)| from <= first)
         };
-        // A learner may have them, too. Those stay members when they have left for good, so they are not waited for without end.
-        let awaits_learner = self.mending.opened.is_some_and(|opened| now.since(opened) < LEARNERS)
-            && replica
-                .members()
-                .list
-                .iter()
-                .any(|it| !it.votes && !lacks(&it.node) && !replica.hears(&it.node))
-            && !planted!(LearnerUnasked);
-        let is_lost = !awaits_learner && voters().all(lacks);
+        // A learner may have them, too. Those stay members when they have left for good, and one that lags says "not now": so they have a limit.
+        let learners = || replica.members().list.iter().filter(|it| !it.votes && !lacks(&it.node));
+        let has_time = |since: Option<Instant>| {
+            since.is_some_and(|it| now.since(it) < LEARNERS) && !planted!(LearnerUnasked)
+        };
+        let awaits_learner = has_time(self.mending.opened) && learners().any(|it| !replica.hears(&it.node));
+        let awaits_answer = has_time(damage.since) && learners().any(|it| replica.hears(&it.node));
+        let is_lost = !awaits_learner && !awaits_answer && voters().all(lacks);
         let is_stuck = !awaits_learner
             && self.others.keys().any(waits)
             && voters().all(|it| lacks(it) || waits(it) || needs(it));
