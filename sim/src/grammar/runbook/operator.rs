@@ -47,13 +47,15 @@ pub(super) struct Operator {
     /// The number of the log, and backups of it.
     pub log: Option<u64>,
     pub backups: Vec<Backup>,
+    /// The file of records in which it was last recovered.
+    pub recovered_in: Option<String>,
 }
 
 impl Operator {
     pub fn new(world: World, book: Shared, rng: Rng, link: LinkConfig) -> Self {
         let uses = book.open().uses;
-        let (members, preferred, log, backups) = Default::default();
-        Self { world, book, rng, uses, link, members, preferred, log, backups }
+        let (members, preferred, log, backups, recovered_in) = Default::default();
+        Self { world, book, rng, uses, link, members, preferred, log, backups, recovered_in }
     }
 
     /// For the report of a failure.

@@ -287,6 +287,10 @@ fn lose_file(op: &mut Operator, node: u32) -> Outcome<bool> {
     service(op, node, |op| {
         let which = [RECORDS, RECORDS, SNAPSHOTS, STATE][op.rng.below(4) as usize];
         let Some(file) = op.any(&op.files(node, which)) else { return };
+        // What is left then may be a copy of the old log, and so a stranger.
+        if op.recovered_in.as_ref() == Some(&file) {
+            return;
+        }
         op.notes(format!("  removes {which}/{file} of {:?}", op.files(node, which)));
         _ = op.folder(node, which).hold().run(StoreOp::Remove { file });
         op.book.of(node, |it| (it.shown, it.stored) = Default::default());
@@ -437,6 +441,7 @@ fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
     }
     op.until(|op| holds(is_recovered(op), || format!("recovered: {node} does not go on")))?;
     (op.log, op.preferred, op.backups) = (op.status(node).and_then(|it| it.log), None, Vec::new());
+    op.recovered_in = op.files(node, RECORDS).into_iter().filter(|file| file.starts_with('0')).max();
     op.book.open().named = Some(vec![node]);
     if are_early {
         op.folder(node, RECORDS).mend(0);
