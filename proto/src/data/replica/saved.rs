@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-use super::notes::{Note, Standings, Word};
+use super::notes::{Note, Standing, Standings, Word};
 use super::quorum::{is_majority, of_majority};
 use crate::exchange::BlobId;
 use crate::identity::EntityId;
@@ -490,7 +490,10 @@ impl Snapshots {
     /// Whether this copy, whose records begin behind `gone`, has all of a fold so far, and would not behind that `base`: no snapshot that
     /// it holds goes so far.
     pub fn would_part(&self, gone: u64, base: u64) -> bool {
-        self.own.iter().flatten().any(|saved| has(saved, Some(&gone)) && saved.needs(base))
+        // Not by its own notes: it may have been away when a fold came or went.
+        let is_used = |standing: &Standing| standing.newest().is_some_and(|note| !note.is_forgotten());
+        let mut used = self.standings.folds.iter().filter(|(_, standing)| is_used(standing));
+        used.any(|(name, _)| (gone..base).contains(&covered(self.own.as_ref(), name)))
     }
 
     /// The folds that are open on this node have changed.

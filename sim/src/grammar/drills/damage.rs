@@ -107,10 +107,19 @@ pub(super) fn oldest_file(crew: &mut Crew) -> Outcome {
     let when_full = crew.case([WhenFull::Trim, WhenFull::StepAside]);
     crew.keep = KEEP;
     crew.open_as(&VOTERS, &|log| log.when_full(when_full))?;
-    crew.compute(&[1], OLD)?;
+    // The member that is away has not even heard of the state in the second case.
+    let first = crew.case([1, 2]);
+    if first == 1 {
+        crew.compute(&[1], OLD)?;
+    }
     crew.appends(1, Kind::Plain, 0)?;
     crew.world.run_for(WATCH / 2)?;
     crew.kills(1);
+    if first == 2 {
+        crew.compute(&[2], OLD)?;
+        crew.kills(2);
+        crew.open_as(&[2], &|log| log.when_full(when_full))?;
+    }
     crew.floods(2)?;
     crew.kills(3);
     let files = crew.files(3, RECORDS, "0");

@@ -191,7 +191,7 @@ impl MeshAdapter {
             let is_asked = write == matches!(asked, Asked::Write);
             if (is_asked || may.load(Ordering::Relaxed))
                 && self.ends(&places::by_id(member), write).await.is_err()
-                && (is_asked || self.ends(host, write).await.is_ok())
+                && (is_asked || !matches!(self.ends(host, write).await, Err(AdapterError::Denied(_))))
             {
                 return false;
             }

@@ -182,18 +182,15 @@ impl Replicated {
         }
         let has_all = replica.has(base.at);
         if !has_all && !base.has_searched {
+            if base.asks_all && self.trimming.keep.is_some() && !self.needs_records(&base) {
+                (base.sources, base.asks_all) = ([base.leader].into(), false);
+            }
             self.search(now, &mut base);
         }
         let unawaited = self.unawaited(&base);
         let is_covered =
             self.trimming.snapshots.cover(base.at.position, &base.leader, &unawaited) || planted!(BaseBare);
-        // The leader may have lost files, and take their records for trimmed. The others keep those for the fold, and so would this copy.
-        let may_ask_more = !has_all && base.has_searched && is_covered && !base.asks_all;
-        let has_records = self.disk.summary.visible > 0 && !planted!(LossPassedOn);
-        if may_ask_more
-            && has_records
-            && self.trimming.snapshots.would_part(self.last_missed(), base.at.position)
-        {
+        if !has_all && base.has_searched && is_covered && !base.asks_all && self.needs_records(&base) {
             let sources = self.sources(base.leader, &base.voters, true);
             self.base = Some(Base { sources, asks_all: true, has_searched: false, idle: 0, ..base });
             return true;
@@ -209,6 +206,13 @@ impl Replicated {
         }
         self.base = Some(base);
         false
+    }
+
+    /// Whether it would lose a fold behind this base. The leader may have lost files, and take their records for trimmed; the others keep
+    /// those for the fold, and so would this copy.
+    fn needs_records(&self, base: &Base) -> bool {
+        let has_records = self.disk.summary.visible > 0 && !planted!(LossPassedOn);
+        has_records && self.trimming.snapshots.would_part(self.last_missed(), base.at.position)
     }
 
     /// The members whose snapshots it does not wait for, as if they were away. The log may stand while a voter waits, so that awaits only the

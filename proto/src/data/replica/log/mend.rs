@@ -24,6 +24,8 @@ const ALONE: u8 = 30;
 /// So long after a copy is opened its learners are heard, if they are there: lanes are tried at least every 6.4 s. One that is heard has as long
 /// to give a damaged record.
 pub const LEARNERS: Duration = Duration::from_secs(10);
+/// But only so long if it says "not now": it may lag, and then does so at each lost record.
+const NOT_NOW: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Mending {
@@ -94,6 +96,8 @@ struct Damage {
     search: Search,
     /// When that began.
     since: Option<Instant>,
+    /// At the end of the last round all voters lacked them for good.
+    is_up_to_learners: bool,
     /// A patch has them, and could not be read.
     is_unread: bool,
     /// The files have a hole there: all voters were asked before, so none that is away is waited for.
@@ -348,8 +352,14 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
-        damage.since.get_or_insert(now);
+        let waited = now.since(*damage.since.get_or_insert(now));
         let mut heard = Vec::from_iter(self.others.iter().filter(|(node, _)| replica.hears(node)));
+        // A learner's second turn does not outlast its time.
+        if damage.is_up_to_learners && waited >= LEARNERS {
+            heard.retain(|(node, it)| {
+                it.pulls.is_coming || replica.members().voters().any(|voter| voter.node == **node)
+            });
+        }
         heard.sort_by_key(|(node, _)| self.remoteness(node));
         if let Some(node) = damage.search.turn(now, first, heard.iter().copied()) {
             // A patch that goes beyond its last record would be removed at the next start.
@@ -371,15 +381,20 @@ impl Replicated {
         };
         // A learner may have them, too. Those stay members when they have left for good, and one that lags says "not now": so they have a limit.
         let learners = || replica.members().list.iter().filter(|it| !it.votes && !lacks(&it.node));
-        let has_time = |since: Option<Instant>| {
-            since.is_some_and(|it| now.since(it) < LEARNERS) && !planted!(LearnerUnasked)
+        let is_new = self.mending.opened.is_some_and(|opened| now.since(opened) < LEARNERS);
+        let awaits_learner =
+            is_new && learners().any(|it| !replica.hears(&it.node)) && !planted!(LearnerUnasked);
+        let may_answer = |node: &EntityId| match damage.search.lack_of(node) {
+            Some(Lack::Late) => waited < LEARNERS,
+            _ => waited < NOT_NOW,
         };
-        let awaits_learner = has_time(self.mending.opened) && learners().any(|it| !replica.hears(&it.node));
-        let awaits_answer = has_time(damage.since) && learners().any(|it| replica.hears(&it.node));
-        let is_lost = !awaits_learner && !awaits_answer && voters().all(lacks);
+        let awaits_answer = learners().any(|it| replica.hears(&it.node) && may_answer(&it.node));
+        let is_up_to_learners = voters().all(lacks);
+        let is_lost = is_up_to_learners && !awaits_learner && !awaits_answer;
         let is_stuck = !awaits_learner
             && self.others.keys().any(waits)
             && voters().all(|it| lacks(it) || waits(it) || needs(it));
+        damage.is_up_to_learners = is_up_to_learners;
         // A follower would wait for them for ever.
         let hole = is_stuck.then(|| self.hole(first..damage.end)).flatten();
         for page in mem::take(&mut damage.pages) {

@@ -52,7 +52,7 @@ impl Pull {
 pub(super) struct Pulls {
     /// That of this copy, and whether the other has said COMING to it.
     sent: Option<(Need, Pull)>,
-    is_coming: bool,
+    pub is_coming: bool,
     /// For so many seconds a base has waited for that, under whichever leaders.
     pub waited: u8,
     /// So many MORE have followed it.
