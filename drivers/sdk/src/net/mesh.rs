@@ -297,7 +297,7 @@ impl MeshAdapter {
     fn find_next(&self, gone: &Ticket) {
         let (choice, now) = (self.choice(), self.mesh.inner.runtime.now());
         let is_asked = self.hosts().iter().any(|host| host.entity == gone.entity);
-        if let Some(next) = is_asked.then(|| self.turns().next(now, gone.entity, &choice)).flatten() {
+        if let Some(next) = is_asked.then(|| self.lock_turns().next(now, gone.entity, &choice)).flatten() {
             self.change_host(gone.entity, next);
         }
     }
@@ -400,7 +400,7 @@ impl MeshAdapter {
         if self.found && answer.as_ref().is_err_and(may_come) {
             self.find_next(host);
         } else if answer.is_ok() && self.member() == Some(host.entity) {
-            self.turns().is_served(self.mesh.inner.runtime.now());
+            self.lock_turns().is_served(self.mesh.inner.runtime.now());
         }
         answer
     }

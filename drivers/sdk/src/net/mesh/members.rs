@@ -124,7 +124,7 @@ impl MeshAdapter {
         self.log().map(|log| members(&self.mesh, &self.name, log)).unwrap_or_default()
     }
 
-    pub(super) fn turns(&self) -> MutexGuard<'_, Turns> {
+    pub(super) fn lock_turns(&self) -> MutexGuard<'_, Turns> {
         self.turns.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
