@@ -243,7 +243,7 @@ fn a_spiteful_disk_keeps_any_sectors_and_fails_what_has_happened() {
         let write = || {
             disk.put(&file, &[0; 2 * SECTOR]);
             let mut holder = disk.hold();
-            holder.open.insert(file.clone());
+            holder.open.insert(file.clone(), 0);
             _ = holder.run(StoreOp::Write { file: file.clone(), offset: 0, data: vec![1; 2 * SECTOR] });
         };
         let found = || disk.content(&file).map(|it| [it[0], it[SECTOR]]);
