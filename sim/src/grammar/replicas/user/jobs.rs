@@ -27,7 +27,8 @@ struct Open(User, Arc<ReplicatedLog>);
 impl Drop for Open {
     fn drop(&mut self) {
         let Self(user, log) = self;
-        user.truth.jobs(|it| it.closes(user.node, log.last()));
+        let has = user.reach(log);
+        user.truth.jobs(|it| it.closes(user.node, has));
     }
 }
 
@@ -115,6 +116,12 @@ impl User {
         Err("the dead letters end".into())
     }
 
+    /// How far the member may have jobs. One that has missed records goes on from a snapshot, which can be ahead of its copy.
+    fn reach(&self, log: &ReplicatedLog) -> u64 {
+        let has_missed = self.truth.of(self.node, |it| it.expired > 0);
+        if has_missed { log.last().max(self.truth.furthest()) } else { log.last() }
+    }
+
     /// Notes which claims the member has had for long enough to know them. It counts looks, as no task runs while the machine stands still.
     pub(super) async fn learns_of_claims(self, log: ReplicatedLog) -> Ended {
         let open = Open(self.clone(), Arc::new(log.clone()));
@@ -123,7 +130,8 @@ impl User {
         loop {
             rt::sleep(LOOK).await;
             had.push_back(log.last());
-            self.truth.jobs(|it| it.learns(self.node, log.last(), had.pop_front().unwrap_or(0)));
+            let has = self.reach(&log);
+            self.truth.jobs(|it| it.learns(self.node, has, had.pop_front().unwrap_or(0)));
         }
     }
 
@@ -136,7 +144,8 @@ impl User {
         loop {
             until(&log, |status| !status.is_following).await?;
             if stays(CUT_OFF).await? && stays(LOOK).await? {
-                let fence = self.truth.jobs(|it| it.learns(self.node, log.last(), 0));
+                let has = self.reach(&log);
+                let fence = self.truth.jobs(|it| it.learns(self.node, has, 0));
                 while stays(LOOK).await? {
                     self.truth.jobs(|it| it.misses(fence));
                 }
