@@ -88,7 +88,8 @@ fn a_damaged_file_is_named_with_what_is_lost() {
     let file = file(dir.path());
     let whole = fs::read(&file).expect("a file");
     let mut damaged = whole.clone();
-    let at = damaged.windows(3).position(|bytes| bytes == b"two").expect("the record");
+    // With its length: now and then the time of a commit has those three bytes.
+    let at = 2 + damaged.windows(5).position(|bytes| bytes == b"\0\x03two").expect("the record");
     damaged[at] ^= 1;
     fs::write(&file, damaged).expect("a file");
 
@@ -110,7 +111,7 @@ fn a_damaged_file_is_named_with_what_is_lost() {
 
     // Everything from the last record on is unreadable.
     let mut torn = fs::read(&file).expect("a file");
-    let at = torn.windows(4).position(|bytes| bytes == b"four").expect("the record");
+    let at = 2 + torn.windows(6).position(|bytes| bytes == b"\0\x04four").expect("the record");
     torn[at..].fill(0x55);
     fs::write(&file, torn).expect("a file");
     let verified = run(&["log", "verify", folder, "--json"]);
