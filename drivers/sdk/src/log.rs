@@ -170,7 +170,7 @@ impl WeakLog {
         dropped_ended(&self.followers).await;
     }
 
-    /// Whether it has, but for those of folds.
+    /// Whether it has. A fold that was dropped may still be writing its own snapshot.
     pub(crate) fn has_ended(&self) -> bool {
         self.is_closed() && self.shelf.asks.is_closed()
     }
@@ -333,8 +333,9 @@ impl Log {
         dropped_ended(&self.followers).await;
     }
 
-    /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again, and folds that were dropped have written their last snapshots. If the disk is
-    /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
+    /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again, and folds that were
+    /// dropped have written their last snapshots. If the disk is full, the receipts of what waits for room fail, and those records may or may not
+    /// be there later. Dropping the future leaves the log closing.
     pub async fn close(&self) {
         self.inner.close().await;
         if let Some(shelf) = &self.shelf {

@@ -86,7 +86,7 @@ impl Store {
         true
     }
 
-    /// Puts a [part](Contents::first_part) of what is to [replace](Self::replace) all by, where nobody reads it.
+    /// Takes an early [part](Contents::first_part) of the next contents. Readers see none of it before [`Self::replace`].
     pub fn prepare(&mut self, now: Instant, unix: Option<u64>, part: Contents) {
         let next = self.prepared.get_or_insert_with(|| Box::new(Self::new(self.major, self.limits)));
         next.fill(now, unix, part.shards);
