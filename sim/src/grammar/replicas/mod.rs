@@ -34,6 +34,7 @@ mod scarce;
 mod stacked;
 mod trial;
 mod truth;
+mod unsure;
 mod user;
 mod work;
 mod zones;

@@ -18,6 +18,7 @@ use super::kept::was_ready;
 use super::ledger::Ledger;
 use super::marks::{GIVEN_UP, READY};
 use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
+use super::unsure::Unsure;
 use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
@@ -226,8 +227,7 @@ struct Book {
     /// The last record of each opening among them.
     newest: BTreeMap<(u32, u32), u64>,
     archive: Archive,
-    /// The openings that have given up records in doubt, as they fell behind what others had removed. Those may be missing, or come later.
-    unsure: BTreeSet<(u32, u32)>,
+    unsure: Unsure,
     /// Who has called `barrier`, when, and the position.
     barriers: Vec<(u32, Duration, u64)>,
     /// By term: who leads, and in which of its openings if it has said so itself.
@@ -250,7 +250,7 @@ impl Book {
 
     /// Whether each caller of `latest` was told a position behind all that its node had appended, confirmed or not.
     fn has_own_records(&self) -> Result<(), Broken> {
-        for (writer, call, latest) in self.latest.iter().filter(|it| !self.unsure.contains(&it.0)) {
+        for (writer, call, latest) in self.latest.iter().filter(|it| !self.unsure.has(it.0)) {
             let mut later = self.records.range(latest + 1..).filter_map(|(at, (record, _))| {
                 self.calls.get(*record as usize).filter(|it| it.0 == *writer).map(|it| (at, record, it.1))
             });
@@ -348,6 +348,10 @@ impl Truth {
 
     pub fn enter(&self, phase: Phase) {
         self.book().phase = phase;
+    }
+
+    pub fn unsure(&self) -> Unsure {
+        self.book().unsure.clone()
     }
 
     /// All faults have ended.
@@ -536,13 +540,12 @@ impl Truth {
 
     /// A node has another status. Answers whether it has just begun to lead.
     pub fn sees(&self, node: u32, status: &Status) -> Result<bool, String> {
-        let Book { ids, members, leaders, log, unsure, .. } = &mut *self.book();
+        let Book { ids, members, leaders, log, .. } = &mut *self.book();
         if status.log.is_some_and(|number| *log.get_or_insert(number) != number) {
             return Err("one: two logs were founded".into());
         }
         let (member, term) = (&mut members[node as usize], status.term);
         member.status = status.clone();
-        unsure.extend((status.unsure > 0).then_some((node, member.openings)));
         let Some(leader) = status.leader else { return Ok(false) };
         let (first, opening) = leaders.entry(term).or_insert((leader, None));
         if *first != leader {
@@ -748,7 +751,7 @@ impl Truth {
         // Also one whose receipt nobody has looked at.
         let is_missing = |other: &u64| matches!(calls[*other as usize], (by, _, None) if by == *writer);
         let missing = (previous.map_or(0, |previous| previous + 1)..record).find(is_missing);
-        if let Some(missing) = missing.filter(|_| !unsure.contains(writer)) {
+        if let Some(missing) = missing.filter(|_| !unsure.has(*writer)) {
             return Err(format!(
                 "once: record {record} is at {position}, without record {missing} of its node"
             ));

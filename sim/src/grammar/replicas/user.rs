@@ -481,6 +481,7 @@ impl User {
 
     async fn watches(self, log: ReplicatedLog) -> Ended {
         let (mut status, mut rng) = (log.status(), self.rng(8));
+        let _watched = self.truth.unsure().watch(self.opening(), &log);
         loop {
             self.judge(self.truth.aims(&self.work, &status));
             self.judge(self.truth.steps(self.node, &status));
