@@ -222,15 +222,20 @@ fn an_archive_still_misses_its_oldest_file_after_another_gap() {
     let files = all.world.disk(2, LOG);
     let file = files.names().into_iter().min().expect("it has files");
     files.hold().run(StoreOp::Remove { file }).expect("it is there");
-    let lost = missing(&all, 2);
-    assert!(lost.records.is_some());
+    let lost = Vec::from_iter(missing(&all, 2).records);
+    assert_eq!(lost.len(), 1);
+    // An empty file takes its place.
+    let damaged = || {
+        let (inspector, lost) = inspect(&files);
+        Vec::from_iter(lost.into_iter().filter(|positions| !is_gap(positions, &inspector)))
+    };
     miss_records(&mut all);
-    assert_eq!(missing(&all, 2), lost);
+    assert_eq!(damaged(), lost);
 
     all.open([2], |log| log.keep(1 << 40));
     write(&mut all, 2, 1);
     close(&mut all, 2);
-    assert_eq!(missing(&all, 2), lost, "it may trim, and has not");
+    assert_eq!(damaged(), lost, "it may trim, and has not");
 }
 
 /// Stands for readers on other threads: it has asked again by the time that the log's task looks.

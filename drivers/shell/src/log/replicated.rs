@@ -18,8 +18,8 @@ use net_proto::identity::EntityId;
 use net_proto::log::{MAX_WAITING, Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::{
-    Keeping, NAMED, Note, Offers, Opening, Outcome, Replicated, Saved, Site, Standing, Standings, Status,
-    Submission, Timeouts,
+    FoundSnapshots, Keeping, NAMED, Note, Offers, Opening, Outcome, Replicated, Saved, Site, Standing,
+    Standings, Status, Submission, Timeouts,
 };
 use net_proto::time::{Duration, Instant};
 
@@ -556,8 +556,8 @@ impl Log {
     /// the [`Group`] is told with whom. Dropping the future opens nothing.
     ///
     /// If there are files already, `found` gets their number, the positions of their records and the [folds](Group::promised) that
-    /// they name, and answers with the bytes of the snapshots beside them. The copy adds nothing to them before that is done, and is not opened if it fails.
-    pub async fn open_replicated<F: Future<Output = Result<u64, LogError>>>(
+    /// they name, and says what there is of snapshots beside them. The copy adds nothing to them before that is done, and is not opened if it fails.
+    pub async fn open_replicated<F: Future<Output = Result<FoundSnapshots, LogError>>>(
         runtime: Arc<dyn Runtime>,
         planes: Arc<Planes<Builtin>>,
         folder: &Path,

@@ -523,13 +523,16 @@ impl Files {
         }
     }
 
-    /// Right after [`Event::Opened`]: its owner has not seen the records from position `first` on removed. If they are not there, and the
-    /// log is too small to have removed them itself, their files were lost. An empty one takes their place, so they count as damaged.
+    /// Whether it is large enough to have removed a file before its oldest one.
+    pub fn may_have_trimmed(&self) -> bool {
+        self.size() >= self.sizes.all
+    }
+
+    /// Before the first commit: its owner knows that no record from position `first` on was removed. If they are not there, their files were
+    /// lost. An empty one takes their place, so they count as damaged.
     pub fn expect_from(&mut self, first: u64) {
-        let size: u64 = self.files.iter().map(|file| file.size).sum();
         if let Some(number) = self.files.first().and_then(|file| file.name.number.checked_sub(1))
             && first < self.oldest()
-            && size < self.sizes.all
         {
             self.make_again(0, Name { number, first, log: self.log });
         }

@@ -96,6 +96,13 @@ pub(super) fn removed_in(mark: Option<&[u8]>, kept: &Kept) -> u64 {
     mark.and_then(position_in).unwrap_or(base)
 }
 
+/// The first position that a copy has by its marks: it has `removed` those up to one, and begun behind `gone`.
+pub(super) fn first_kept(removed: u64, gone: u64, earlier: Option<&[u8]>) -> u64 {
+    // What it has from before a gap goes before anything behind that does.
+    let earlier = earlier_in(earlier).next().filter(|_| removed <= gone);
+    earlier.map_or(removed.max(gone).saturating_add(1), |positions| positions.start)
+}
+
 fn position_in(mark: &[u8]) -> Option<u64> {
     mark.try_into().ok().map(u64::from_le_bytes)
 }

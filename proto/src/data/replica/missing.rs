@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::disk::{EARLIER, FOLDS, REMOVED, SUMMARY, Summary, earlier_in, folds_in, removed_in};
+use super::disk::{EARLIER, FOLDS, REMOVED, SUMMARY, Summary, earlier_in, first_kept, folds_in, removed_in};
 use super::{Kept, Note, Saved};
 use crate::codec::Wire;
 use crate::log::{Inspector, REPLICA};
@@ -24,7 +24,7 @@ impl Missing {
     /// after that. A log that is not replicated misses nothing.
     pub fn of(inspector: &Inspector, snapshots: &[String]) -> Self {
         let oldest = inspector.files().map(|(_, first)| first).min();
-        let records = first_kept(inspector).zip(oldest).map(|(first, oldest)| first..oldest);
+        let records = first_marked(inspector).zip(oldest).map(|(first, oldest)| first..oldest);
 
         let log = inspector.reached().map(|(log, _)| log as u32);
         let is_in = |file: &String, name: &str, least: Note| match Note::in_file(file) {
@@ -41,13 +41,11 @@ impl Missing {
 }
 
 /// The first position that a copy has by its marks.
-fn first_kept(inspector: &Inspector) -> Option<u64> {
+fn first_marked(inspector: &Inspector) -> Option<u64> {
     let kept = Kept::decode_exact(inspector.marked(REPLICA)?).ok()?;
     let removed = removed_in(inspector.marked(REMOVED), &kept);
     let gone = Summary::read(inspector.marked(SUMMARY)?)?.gone;
-    // What it has from before a gap goes before anything behind that does.
-    let earlier = earlier_in(inspector.marked(EARLIER)).next().filter(|_| removed <= gone);
-    Some(earlier.map_or(removed.max(gone).saturating_add(1), |positions| positions.start))
+    Some(first_kept(removed, gone, inspector.marked(EARLIER)))
 }
 
 /// Whether the copy that this inspector has read to its end does without these records, as the others had trimmed them when it came to

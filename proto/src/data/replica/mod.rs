@@ -65,7 +65,7 @@ pub use notes::{Note, Stage, Standing, Standings, Step};
 pub use pace::Timeouts;
 pub use placement::Site;
 pub(crate) use placement::{closeness, cost};
-pub use saved::{Form, MAX_FOLDS, Offers, SNAPSHOTS, Saved};
+pub use saved::{Form, FoundSnapshots, MAX_FOLDS, Offers, SNAPSHOTS, Saved};
 pub use status::{MemberStatus, Stall, Status};
 pub use upkeep::{Answer, Holds, Keeping, Room, Upkeep, WhenFull};
 pub use wire::{Frame, Say, frame_samples, kept_samples, members_samples};

@@ -28,7 +28,7 @@ use crate::time::{Duration, Instant, Reason};
 /// The plane's number on the wire. Compositions give it the same.
 pub const KIND: u8 = 5;
 /// The first byte of a lane's head; the log's name follows.
-const VERSION: u8 = 14;
+const VERSION: u8 = 15;
 /// The first bytes of the head of a [second lane](super::line); the number of its link follows.
 const SECOND: [u8; 2] = [VERSION, 0];
 /// Most of those that a node opens to another one,

@@ -38,6 +38,15 @@ pub struct Saved {
     pub note: Note,
 }
 
+/// What the folder of a copy has of snapshots, by the names and lengths of their files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FoundSnapshots {
+    /// Of the newest one of each fold, together.
+    pub bytes: u64,
+    /// Each fold that is needed has one that reaches this position: 0 if one has none, `u64::MAX` if no fold is needed.
+    pub through: u64,
+}
+
 /// What there is of a fold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Form {

@@ -187,6 +187,8 @@ pub enum Upkeep {
         from: u64,
         /// Of the last one that may be in the answer.
         through: u64,
+        /// The disk has lost them. Then neither their terms matter, nor whether the receiver has all behind them.
+        is_damage: bool,
     },
     /// The answer.
     Pulled {
@@ -220,7 +222,13 @@ impl Upkeep {
                 }
                 Self::Holds(Holds { room, listed, voters, question, answer, list, open })
             }
-            PULL => Self::Pull { from: number(r, "from")?, through: number(r, "through")? },
+            PULL => {
+                let (from, through) = (number(r, "from")?, number(r, "through")?);
+                match (!r.is_empty()).then(|| r.u8("damage")).transpose()? {
+                    flag @ (None | Some(1)) => Self::Pull { from, through, is_damage: flag.is_some() },
+                    Some(_) => return Err(DecodeError::Invalid("damage")),
+                }
+            }
             PULLED => match (number(r, "from")?, Answer::decode(r)?) {
                 (from, answer) if answer.is_about(from) => Self::Pulled { from, answer },
                 _ => return Err(DecodeError::Invalid("answer")),
@@ -250,10 +258,11 @@ impl Upkeep {
                 })?;
                 open.iter().try_for_each(|name| w.bytes(name.as_bytes()))
             }
-            Self::Pull { from, through } => {
+            Self::Pull { from, through, is_damage } => {
                 w.u8(PULL)?;
                 w.u64(*from)?;
-                w.u64(*through)
+                w.u64(*through)?;
+                if *is_damage { w.u8(1) } else { Ok(()) }
             }
             Self::Pulled { from, answer } => {
                 w.u8(PULLED)?;
@@ -274,7 +283,7 @@ impl Upkeep {
     }
 
     /// One of each kind, with its name.
-    pub(super) fn samples(run: Run) -> [(&'static str, Self); 10] {
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 11] {
         let noted =
             |name, generation, stage| Saved { note: Note { generation, stage }, ..Saved::empty(name) };
         let form = Form::Blob { version: 1, id: BlobId([7; 32]) };
@@ -295,7 +304,8 @@ impl Upkeep {
         let pulled = |answer| Self::Pulled { from: 3, answer };
         [
             ("HOLDS", Self::Holds(holds)),
-            ("PULL", Self::Pull { from: 3, through: 7 }),
+            ("PULL", Self::Pull { from: 3, through: 7, is_damage: false }),
+            ("PULL, damage", Self::Pull { from: 3, through: 7, is_damage: true }),
             ("PULLED", pulled(Answer::Records { term: 3, runs: [run].into() })),
             ("PULLED, wait", pulled(Answer::NotNow)),
             ("PULLED, lost", pulled(Answer::Lost(5, Some(Place { term: 3, position: 6 })))),

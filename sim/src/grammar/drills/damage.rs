@@ -6,6 +6,7 @@ use net_sdk::{CallError, FoldError, rt};
 use super::crew::{
     ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
+use super::gaps::apart;
 use super::tally::{self, Kind, LENIENT, NEW, OLD, Tally};
 use crate::LinkConfig;
 use crate::grammar::work::ms;
@@ -102,7 +103,40 @@ pub(super) fn at_learner(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], if is_there { &[] } else { &[Kind::Marked] })
 }
 
-/// All keep their records for a state whose member is away. The leader loses its oldest file, and takes that for one which it has trimmed.
+/// The learner is heard, and has a record that the only voter has lost; but its disk hangs, or fails for good.
+pub(super) fn learner_withholds(crew: &mut Crew) -> Outcome {
+    let voter = crew.id(1);
+    crew.open_as(&[1, 2], &|log| log.voters([voter]))?;
+    apart(crew, &[Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain])?;
+    crew.latest(2)?;
+    crew.closes(1)?;
+    crew.damages(1, &Kind::Marked.record(0))?;
+    let disk = crew.folder(2, RECORDS);
+    if crew.case([true, false]) {
+        disk.stall();
+    } else {
+        disk.fail_reads(disk.names().into_iter().collect());
+    }
+    crew.open(&[1])?;
+    crew.compute(&[1], LENIENT)?;
+    crew.agree(&[1], &[Kind::Marked])?;
+    disk.go_on();
+    disk.fail_reads([].into());
+    Ok(())
+}
+
+/// The older half of its files.
+fn loses_oldest(crew: &mut Crew, node: u32) {
+    crew.kills(node);
+    let files = crew.files(node, RECORDS, "0");
+    for file in files.iter().take(files.len() / 2) {
+        // So the rules know that this disk is not sound.
+        crew.folder(node, RECORDS).put(file, &[]);
+        crew.removes(node, RECORDS, file);
+    }
+}
+
+/// All keep their records for a state whose member is away. One loses its oldest files, which it had a reason to remove.
 pub(super) fn oldest_file(crew: &mut Crew) -> Outcome {
     let when_full = crew.case([WhenFull::Trim, WhenFull::StepAside]);
     crew.keep = KEEP;
@@ -121,14 +155,96 @@ pub(super) fn oldest_file(crew: &mut Crew) -> Outcome {
         crew.open_as(&[2], &|log| log.when_full(when_full))?;
     }
     crew.floods(2)?;
-    crew.kills(3);
-    let files = crew.files(3, RECORDS, "0");
-    files.iter().take(files.len() / 2).for_each(|file| crew.removes(3, RECORDS, file));
+    loses_oldest(crew, 3);
     crew.open_as(&[3], &|log| log.when_full(when_full))?;
     crew.elects(3)?;
     crew.open_as(&[1], &|log| log.when_full(when_full))?;
+    crew.latest(1)?;
+    crew.has_all(3)?;
     crew.compute(&[1], OLD)?;
     crew.agree(&[1], &[])
+}
+
+/// It had the only snapshot, which is damaged as well: so nothing tells it that it has not removed them.
+pub(super) fn oldest_and_snapshot(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[3], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.kills(1);
+    crew.folder(2, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    crew.floods(2)?;
+    loses_oldest(crew, 3);
+    crew.files(3, SNAPSHOTS, "").iter().for_each(|file| crew.spoils(3, file));
+    crew.folder(2, SNAPSHOTS).mend(0);
+    crew.open(&[3])?;
+    crew.elects(3)?;
+    crew.open(&[1])?;
+    crew.latest(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// It is as if it was killed when it had removed files for room, and not noted that. The voter that may still have them is away for good.
+pub(super) fn removed_unnoted(crew: &mut Crew) -> Outcome {
+    crew.keep = 4 * KEEP;
+    crew.open_as(&VOTERS, &|log| log.when_full(WhenFull::Trim))?;
+    // Without a fold it may remove whatever it has.
+    let has_state = crew.case([true, false]);
+    if has_state {
+        crew.compute(&[3], OLD)?;
+    }
+    crew.world.run_for(WATCH / 2)?;
+    crew.kills(1);
+    crew.floods(2)?;
+    crew.world.run_for(WATCH / 2)?;
+    crew.kills(2);
+    loses_oldest(crew, 3);
+    crew.open_as(&[3, 1], &|log| log.when_full(WhenFull::Trim))?;
+    crew.appends(3, Kind::Plain, 0)?;
+    let first = crew.records.keys().next().copied().unwrap_or(0);
+    let log = crew.log(3);
+    let entry =
+        crew.does(3, "kept: a reader is answered", async move { log.tail(Start::At(first)).next().await })?;
+    crew.holds("told: the records were trimmed", matches!(entry, Entry::Lost { why: Gone::Expired, .. }))?;
+    crew.open_as(&[2], &|log| log.when_full(WhenFull::Trim))?;
+    if has_state {
+        crew.compute(&[1], OLD)?;
+        crew.agree(&[1], &[])?;
+    }
+    Ok(())
+}
+
+/// The other archive has it from before its gap, and the third voter has trimmed it. Or that archive has lost the file with it.
+pub(super) fn before_gap(crew: &mut Crew) -> Outcome {
+    crew.keep = ALL;
+    let calls = [crew.begin_to_open(&[1, 2], &|log| log)?, crew.begin_to_open(&[3], &|log| log.keep(KEEP))?];
+    crew.have_opened(&[1, 2], &calls[0])?;
+    crew.have_opened(&[3], &calls[1])?;
+    crew.elects(3)?;
+    apart(crew, &[Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain])?;
+    crew.latest(2)?;
+    crew.closes(2)?;
+    let missed = crew.appends(3, Kind::Plain, 0)?;
+    (0..2).try_for_each(|_| crew.trim(&[3]))?;
+    // The leader would still find them in memory.
+    [1, 3].into_iter().try_for_each(|node| crew.closes(node))?;
+    let call = crew.begin_to_open(&[3], &|log| log.keep(KEEP))?;
+    crew.open(&[2])?;
+    crew.have_opened(&[3], &call)?;
+    crew.latest(2)?;
+    let has_no_gap = crew.finds(2, missed)?;
+    crew.holds("the archive has a gap", !has_no_gap)?;
+    if crew.case([true, false]) {
+        crew.damages(1, &Kind::Marked.record(0))?;
+        crew.open(&[1])?;
+        return crew.has_all(1);
+    }
+    loses_oldest(crew, 2);
+    crew.open(&[1, 2])?;
+    let first = crew.records.keys().next().copied().unwrap_or(0);
+    let is_there = crew.finds(2, first)?;
+    crew.holds("kept: an archive has its first record", is_there)
 }
 
 /// A new member gets that of another one, or one that is made anew.

@@ -497,6 +497,11 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a fetch that was given up is slow to end", spoiled::overlapping),
     ("only a learner has a record that the only voter reads as it starts", damage::at_learner),
     ("a leader has lost files that a state needs, whose member is away", damage::oldest_file),
+    ("a leader has lost its oldest files, and the only snapshot", damage::oldest_and_snapshot),
+    ("a copy has removed files, and not noted that", damage::removed_unnoted),
+    ("an archive has a damaged record that another one has from before a gap", damage::before_gap),
+    ("a learner that is heard does not give a damaged record", damage::learner_withholds),
+    ("a snapshot is replaced while it is read for a member", spoiled::revived),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

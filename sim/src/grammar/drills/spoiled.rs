@@ -6,6 +6,7 @@ use net_sdk::log::LogError;
 use super::crew::{Crew, DESK, KEEP, LARGE, Outcome, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::remains::{between_two, has_both_states, refusal};
 use super::tally::{Kind, LENIENT, OLD, Tally};
+use crate::LinkConfig;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
@@ -230,4 +231,34 @@ pub(super) fn overlapping(crew: &mut Crew) -> Outcome {
     crew.records.extend(ends.iter().flat_map(|end| end + 1 - AT_ONCE..=*end).map(|at| (at, Kind::Plain)));
     crew.compute(&[2, 3], OLD)?;
     crew.agree(&VOTERS, &[])
+}
+
+/// The same, but it is the task that reads a snapshot for others which is slow to end. To open a file makes it.
+pub(super) fn revived(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[1], OLD)?;
+    [2, 3].into_iter().for_each(|node| crew.world.set_links(1, node, &LinkConfig::delay(ms(50))));
+    let disk = crew.folder(1, SNAPSHOTS);
+    let replaces = |crew: &mut Crew| {
+        let old = crew.snapshots(1);
+        crew.appends(1, Kind::Plain, 4 * LARGE)?;
+        let is_gone = |_: &_| old.iter().all(|file| disk.content(file).is_none_or(|it| it.is_empty()));
+        crew.world.eventually(WATCH, "a snapshot is replaced", is_gone)
+    };
+    replaces(crew)?;
+    for _ in 0..20 {
+        crew.world.run_for(WATCH / 4)?;
+        replaces(crew)?;
+        // Nobody has asked for the new one yet.
+        disk.delay_next(WATCH);
+        crew.world.eventually(WATCH, "a member asks for a snapshot", |_| !disk.will_delay())?;
+        crew.world.set_late_tasks(300_000);
+        replaces(crew)?;
+        crew.world.set_late_tasks(0);
+    }
+    let is_empty = |file: &String| disk.content(file).is_some_and(|it| it.is_empty());
+    let revived = Vec::from_iter(crew.snapshots(1).into_iter().filter(is_empty));
+    crew.equal("files: no snapshot is empty", revived, Vec::new())?;
+    crew.agree(&[1], &[])
 }

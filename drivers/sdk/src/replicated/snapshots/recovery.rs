@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_channel::Sender;
 use net_proto::bus::mesh::Image;
-use net_proto::replica::{Form, Note, Saved};
+use net_proto::replica::{Form, FoundSnapshots, Note, Saved};
 use net_shell::log::LogError;
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
@@ -23,7 +23,7 @@ const WAY_OUT: &str = "Recover a copy that has more. Or stop the program, move o
 
 /// Sets aside what folds have computed of records behind those of the copy in this folder, whose files have the number `log`. That has
 /// lost them, and may get others at their positions: it may be the only voter, or be recovered, now or while it is open. If the disk does not
-/// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery). `Ok`: the bytes of the copy's snapshots.
+/// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery). `Ok`: what the copy has of snapshots.
 ///
 /// The files of the folds that it has `promised` to keep records for may be lost as well.
 pub(crate) async fn set_aside(
@@ -33,26 +33,30 @@ pub(crate) async fn set_aside(
     records: Range<u64>,
     promised: BTreeMap<String, Note>,
     is_recovery: bool,
-) -> Result<u64, LogError> {
+) -> Result<FoundSnapshots, LogError> {
     let (store, gone, end) = (Store::new(runtime.clone(), &folder, log), records.start - 1, records.end - 1);
     let all = async {
         let Listed { found: files, notes, .. } = store.list(promised).await?;
-        for name in notes.keys().filter(|name| files.iter().all(|saved| saved.name != **name)) {
+        let (mut folds, mut found) = (Vec::new(), FoundSnapshots { bytes: 0, through: u64::MAX });
+        for (name, note) in notes.iter().filter(|(name, _)| files.iter().all(|saved| saved.name != **name)) {
             fold::set_aside(&*runtime, &folder, name, log, end).await?;
+            if !note.is_forgotten() {
+                found.through = 0;
+            }
         }
-        let (mut folds, mut bytes) = (Vec::new(), 0);
         for files in files.chunk_by(|one, other| one.name == other.name).rev() {
             let [.., newest] = files else { continue };
             let reach = fold::set_aside(&*runtime, &folder, &newest.name, log, end).await?;
-            bytes += store.len(&store.file(newest)).await.unwrap_or(0);
+            found.bytes += store.len(&store.file(newest)).await.unwrap_or(0);
+            found.through = found.through.min(files.iter().map(Saved::covers).max().unwrap_or(0));
             folds.push((files.to_vec(), reach));
         }
-        Ok::<_, StateError>((folds, bytes))
+        Ok::<_, StateError>((folds, found))
     };
     let all = all.await;
     let folder = folder.display().to_string();
     let why = match all {
-        Ok((folds, bytes)) if is_recovery => {
+        Ok((folds, found)) if is_recovery => {
             let checked = async {
                 let mut left = Vec::new();
                 for (files, reach) in folds {
@@ -60,9 +64,9 @@ pub(crate) async fn set_aside(
                 }
                 check_recovery(&store, &left, gone, end).await
             };
-            return Box::pin(checked).await.map(|()| bytes).map_err(|why| LogError::Open { folder, why });
+            return Box::pin(checked).await.map(|()| found).map_err(|why| LogError::Open { folder, why });
         }
-        Ok((_, bytes)) => return Ok(bytes),
+        Ok((_, found)) => return Ok(found),
         Err(why) => why,
     };
     let why =
@@ -71,7 +75,7 @@ pub(crate) async fn set_aside(
         return Err(LogError::Open { folder, why });
     }
     tracing::warn!(%folder, %why, "open this copy again before it is recovered");
-    Ok(0)
+    Ok(FoundSnapshots::default())
 }
 
 /// What a copy has of a fold.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 
-use super::pull::{Lack, Need, PULLS, Search, placed};
+use super::pull::{Lack, Need, PULLS, Pull, Search, placed};
 use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
@@ -130,7 +130,9 @@ impl Replicated {
                 self.trimming.snapshots.hear(node, list, other.lacks.1);
             }
             Upkeep::Size(bytes) => other.bytes = bytes,
-            Upkeep::Pull { from, through } => self.take_pull(node, from, through),
+            Upkeep::Pull { from, through, is_damage } => {
+                self.take_pull(node, Pull { from, through, is_damage })
+            }
             Upkeep::More => self.take_more(node),
             Upkeep::Coming => self.coming(node),
             Upkeep::Pulled { from, answer } => self.pulled(now, node, from, answer),
@@ -387,7 +389,7 @@ impl Replicated {
         let may_answer = |node: &EntityId| match damage.search.lack_of(node) {
             Some(Lack::Late) => waited < LEARNERS,
             _ => waited < NOT_NOW,
-        };
+        } || planted!(LearnerStalls);
         let awaits_answer = learners().any(|it| replica.hears(&it.node) && may_answer(&it.node));
         let is_up_to_learners = voters().all(lacks);
         let is_lost = is_up_to_learners && !awaits_learner && !awaits_answer;

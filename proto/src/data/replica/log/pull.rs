@@ -35,9 +35,10 @@ pub(super) enum Need {
 
 /// A PULL that has no answer yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Pull {
-    from: u64,
-    through: u64,
+pub(super) struct Pull {
+    pub from: u64,
+    pub through: u64,
+    pub is_damage: bool,
 }
 
 impl Pull {
@@ -196,8 +197,9 @@ impl Replicated {
         if let Some((other, _)) = pulls.sent {
             pulls.has_damage_waiting |= need == Need::Damage && other != need && !planted!(DamageWaits);
         } else if need == Need::Damage || !pulls.has_damage_waiting {
-            pulls.sent = Some((need, Pull { from, through }));
-            self.send(node, &Message::Upkeep(Upkeep::Pull { from, through }));
+            let is_damage = need == Need::Damage;
+            pulls.sent = Some((need, Pull { from, through, is_damage }));
+            self.send(node, &Message::Upkeep(Upkeep::Pull { from, through, is_damage }));
         }
     }
 
@@ -250,11 +252,10 @@ impl Replicated {
     // --- answering
 
     /// A member asks for records.
-    pub(super) fn take_pull(&mut self, node: EntityId, from: u64, through: u64) {
+    pub(super) fn take_pull(&mut self, node: EntityId, pull: Pull) {
         let Some(other) = self.others.get_mut(&node).filter(|other| other.pulls.taken.is_none()) else {
             return;
         };
-        let pull = Pull { from, through };
         // What was read for another question may end amid a run that this one wants whole.
         if other.pulls.rest.replace(pull) != Some(pull) || planted!(PageReadAgain) {
             other.pulls.unsent = Runs::default();
@@ -266,14 +267,17 @@ impl Replicated {
             replica.say(node, Say::Over, &mut self.out);
             self.carry_out();
         }
-        let (gone, applied) = (self.gone(), self.disk.summary.applied);
-        let through = through.min(applied);
-        if through < from {
+        let (from, applied) = (pull.from, self.disk.summary.applied);
+        if pull.through.min(applied) < from {
             return self.answer(node, from, Answer::NotNow);
         }
-        if from <= gone {
-            return self.answer(node, from, self.trimmed(gone.min(applied)));
+        // Who catches up has to hear where the records begin that lead to the present. For damage those from before a gap will do.
+        let takes_any = pull.is_damage && !planted!(EarlierWithheld);
+        let has = if takes_any { self.disk.readable(from) } else { self.gone() + 1..applied + 1 };
+        if from < has.start {
+            return self.answer(node, from, self.trimmed(applied.min(has.start - 1)));
         }
+        let through = pull.through.min(has.end - 1);
         let Some(Other { link, pulls, .. }) = self.others.get_mut(&node) else { return };
         if let Phase::Keeping(replica, _) = &self.phase
             && let Some(answer) = pulls.take_unsent(&replica.kept.outline, from, through)
@@ -284,7 +288,7 @@ impl Replicated {
         let known = pulls.pages.into_iter().flatten().rfind(|cursor| cursor.at <= from);
         let mut cursor = known.unwrap_or(Cursor::new(from));
         cursor.at = from;
-        (pulls.taken, pulls.pages) = (Some(Pull { from, through }), [Some(cursor), None]);
+        (pulls.taken, pulls.pages) = (Some(Pull { through, ..pull }), [Some(cursor), None]);
         self.disk.files.read_before(PULLS | *link, cursor, through + 1);
     }
 
@@ -293,8 +297,8 @@ impl Replicated {
         let Some(Other { pulls, .. }) = self.others.get_mut(&node) else { return };
         if pulls.taken.is_some() {
             pulls.more = AHEAD.min(pulls.more + 1);
-        } else if let Some(Pull { from, through }) = pulls.rest {
-            self.take_pull(node, from, through);
+        } else if let Some(rest) = pulls.rest {
+            self.take_pull(node, rest);
         }
     }
 
@@ -302,7 +306,7 @@ impl Replicated {
     pub(super) fn have_read_for_pull(&mut self, link: u64, page: Page) {
         let asker = self.others.iter_mut().find(|(_, other)| other.link == link);
         let (Phase::Keeping(replica, _), Some((&node, other))) = (&self.phase, asker) else { return };
-        let Some(Pull { from, through }) = other.pulls.taken.take() else { return };
+        let Some(Pull { from, through, .. }) = other.pulls.taken.take() else { return };
         other.pulls.pages[1] = Some(page.next);
         let before = |end: u64| self.disk.summary.applied.min(end.saturating_sub(1));
         let outline = &replica.kept.outline;
@@ -401,6 +405,10 @@ mod tests {
         }
     }
 
+    const fn pull(from: u64, through: u64) -> Pull {
+        Pull { from, through, is_damage: false }
+    }
+
     /// A copy that talks to `A`. Its disk never answers.
     fn copy() -> Replicated {
         let me = EntityId([1; 32]);
@@ -426,10 +434,10 @@ mod tests {
         [Need::Jam, Need::Jam, Need::Base].into_iter().for_each(|need| copy.pull(A, need, 3, 9));
         copy.pulled(Instant::ZERO, A, 4, Answer::NotNow);
         copy.pull(A, Need::Damage, 1, 2);
-        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 3, through: 9 }]);
+        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 3, through: 9, is_damage: false }]);
         copy.pulled(Instant::ZERO, A, 3, Answer::NotNow);
         copy.pull(A, Need::Damage, 1, 2);
-        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2 }]);
+        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2, is_damage: true }]);
     }
 
     #[test]
@@ -442,7 +450,7 @@ mod tests {
                 replica.progress_of(A);
             }
             copy.told.clear();
-            copy.take_pull(A, 1, 1);
+            copy.take_pull(A, pull(1, 1));
             let Some(Told::Send { message, .. }) = copy.told.front() else { panic!("it answers") };
             let is_over =
                 matches!(Message::decode_exact(message), Ok(Message::Frame(it)) if it.say == Say::Over);
@@ -468,7 +476,7 @@ mod tests {
         let mut copy = copy();
         copy.disk.summary.applied = 9;
         copy.take_more(A);
-        copy.take_pull(A, 3, 4);
+        copy.take_pull(A, pull(3, 4));
         (0..9).for_each(|_| copy.take_more(A));
         for first in [3, 4] {
             let parts = Ok([Part::Records { first, run: own(first) }].into());
@@ -482,10 +490,10 @@ mod tests {
         for (through, due) in [(1_100, &[(1, 512), (513, 512), (1_025, 76)][..]), (1_200, &[(1, 512)])] {
             let mut copy = copy();
             copy.disk.summary.applied = 2_000;
-            copy.take_pull(A, 1, 1_100);
+            copy.take_pull(A, pull(1, 1_100));
             let parts = Ok((1..=1_100).map(|first| Part::Records { first, run: own(first) }).collect());
             copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts, next: Cursor::new(1_101) });
-            copy.take_pull(A, 513, through);
+            copy.take_pull(A, pull(513, through));
             copy.take_more(A);
             assert_eq!(answers(&mut copy), due);
             assert!(copy.others[&A].pulls.unsent.0.is_empty());
@@ -519,15 +527,15 @@ mod tests {
         }
         assert_eq!(said(&mut copy), []);
         copy.pull(A, Need::Damage, 1, 2);
-        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2 }]);
+        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2, is_damage: true }]);
     }
 
     #[test]
     fn an_answer_has_no_more_records_than_were_asked_for_though_a_patch_has() {
         let mut copy = copy();
         copy.disk.summary.applied = 9;
-        copy.take_pull(A, 3, 4);
-        copy.take_pull(A, 5, 6);
+        copy.take_pull(A, pull(3, 4));
+        copy.take_pull(A, pull(5, 6));
         let parts = (3..9).map(|first| Part::Records { first, run: own(first) }).collect();
         copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts: Ok(parts), next: Cursor::new(9) });
         let answer = Answer::Records { term: 0, runs: [own(3), own(4)].into() };

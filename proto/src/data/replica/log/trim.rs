@@ -8,9 +8,11 @@ use super::super::quorum::{is_majority, of_majority};
 use super::lease::{Headway, Lease};
 use super::{Base, Opening, Other, Phase, Replicated, Told};
 use crate::identity::EntityId;
-use crate::replica::disk::{FOLDS, REMOVED, folds_in, removed_in};
+use crate::replica::disk::{EARLIER, FOLDS, REMOVED, first_kept, folds_in, removed_in};
 use crate::replica::message::Message;
-use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Roll, Saved, Snapshots, narrow, pass_over, put_last};
+use crate::replica::saved::{
+    FoundSnapshots, MAX_FOLDS, Misses, Offers, Roll, Saved, Snapshots, narrow, pass_over, put_last,
+};
 use crate::replica::upkeep::{Holds, Room, Upkeep, WhenFull};
 use crate::replica::{In, Kept, Member, Members, Note, Place, Replica};
 use crate::time::{Duration, Instant};
@@ -57,6 +59,8 @@ pub(super) struct Trimming {
     voters: (Vec<(EntityId, u64)>, u64),
     /// See [`Replicated::call_roll`].
     question: u64,
+    /// From this position on files are gone that it may have removed or lost. Its snapshots will show which.
+    unexplained: Option<u64>,
 }
 
 impl Trimming {
@@ -144,9 +148,11 @@ impl Replicated {
         self
     }
 
-    /// The snapshots in its folder have so many bytes. It keeps room for the next ones before it is [told](Self::handle_saved) which they are.
-    pub const fn found_snapshots(&mut self, bytes: u64) {
-        self.trimming.bytes = bytes;
+    /// What its folder has of snapshots, long before they are checked and it is [told](Self::handle_saved) which they are. It keeps room for
+    /// the next ones, and takes the records behind them for lost if their files are gone.
+    pub fn found_snapshots(&mut self, found: FoundSnapshots) {
+        self.trimming.bytes = found.bytes;
+        self.explain_missing_files(found.through);
     }
 
     /// An earlier snapshot stays beside one that is ahead of the records, and needs those behind this position. It counts from the next
@@ -161,6 +167,8 @@ impl Replicated {
         self.trimming.bytes = bytes;
         saved.truncate(MAX_FOLDS);
         self.promise(&saved);
+        let needed = saved.iter().filter(|it| !it.note.is_forgotten());
+        self.explain_missing_files(needed.map(Saved::covers).min().unwrap_or(u64::MAX));
         let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
         self.trimming.misses.note(&self.trimming.snapshots, &saved);
         let is_first = self.trimming.snapshots.own().is_none();
@@ -270,12 +278,27 @@ impl Replicated {
         self.disk.summary.gone.max(self.disk.files.oldest() - 1)
     }
 
-    /// The copy is opened. It notes only afterwards which files it has removed, so one that removes whatever it has to for room cannot
-    /// tell whether it has lost the next ones. Nor can one whose marks are damaged.
+    /// The copy is opened. It notes only afterwards which files it has removed: so if it had a reason to remove more, its marks do not say
+    /// whether it did. Nor do damaged ones.
     pub(super) fn miss_lost_files(&mut self, kept: &Kept) {
-        if self.trimming.when_full != WhenFull::Trim && !self.mending.rebuilds {
-            let removed = removed_in(self.disk.files.marked(REMOVED), kept);
-            self.disk.files.expect_from(removed.max(self.disk.summary.gone).saturating_add(1));
+        if self.mending.rebuilds {
+            return;
+        }
+        let files = &mut self.disk.files;
+        let earlier = files.marked(EARLIER).filter(|_| self.disk.keeps_all && !planted!(EarlierWithheld));
+        let first = first_kept(removed_in(files.marked(REMOVED), kept), self.disk.summary.gone, earlier);
+        if self.trimming.when_full == WhenFull::Trim || files.may_have_trimmed() {
+            self.trimming.unexplained = (first < files.oldest() && !planted!(LostIsTrimmed)).then_some(first);
+        } else {
+            files.expect_from(first);
+        }
+    }
+
+    /// It has a snapshot `through` this position of each fold that is needed, so it has removed no record behind that.
+    fn explain_missing_files(&mut self, through: u64) {
+        if let Some(first) = self.trimming.unexplained.take() {
+            let through = if planted!(TrimmedIsLost) { 0 } else { through };
+            self.disk.files.expect_from(first.max(through.saturating_add(1)));
         }
     }
 
@@ -320,7 +343,9 @@ impl Replicated {
 
     /// Does what follows from the state that it is in. Whether the replica was told something.
     pub(super) fn trim(&mut self, now: Instant) -> bool {
-        let Phase::Keeping(replica, _) = &self.phase else { return false };
+        let (Phase::Keeping(replica, _), None) = (&self.phase, self.trimming.unexplained) else {
+            return false;
+        };
         let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
         self.trimming.note_list(replica.kept.newest());
