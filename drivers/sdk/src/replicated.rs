@@ -312,7 +312,7 @@ impl ReplicatedLogBuilder {
         operator::answer(&mesh).await;
         let is_near = near.is_some_and(|near| open_copy(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
-        let is_recovery = opening == Opening::Recover;
+        let (is_join, is_recovery) = (matches!(opening, Opening::Join(_)), opening == Opening::Recover);
         let found = |number, records, folds| {
             snapshots::set_aside(mesh.rt(), folder.clone(), number, records, folds, is_recovery)
         };
@@ -325,6 +325,7 @@ impl ReplicatedLogBuilder {
             timeouts,
             site,
             is_on_trial,
+            has_snapshots: is_join && store::has_files(mesh.rt(), &folder).await,
         };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how, found)

@@ -56,6 +56,8 @@ pub struct Replicating {
     pub site: Site,
     /// It takes the vote of no other node before [`Group::end_trial`].
     pub is_on_trial: bool,
+    /// See [`Replicated::beside_snapshots`].
+    pub has_snapshots: bool,
 }
 
 /// By the first sequence: how many records depend on which last position, and the name of that append if it has one.
@@ -571,7 +573,10 @@ impl Log {
         let random = || runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let mut copy = Replicated::new(how.me, how.opening.clone(), how.keeping.sizes(), random())
             .when_full(how.keeping.when_full);
-        copy = copy.at(how.site.clone(), how.timeouts).on_trial(how.is_on_trial);
+        copy = copy
+            .at(how.site.clone(), how.timeouts)
+            .on_trial(how.is_on_trial)
+            .beside_snapshots(how.has_snapshots);
         let number = loop {
             if let Some((number, end)) = copy.found() {
                 copy.found_snapshots(found(number, copy.gone() + 1..end + 1, copy.promised()).await?);

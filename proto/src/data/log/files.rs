@@ -514,7 +514,10 @@ impl Files {
     /// Makes those of them again that were lost between others. They are empty, so their records count as damaged; without their names
     /// readers would get the replaced ones instead.
     fn hide_again(&mut self) {
-        for name in self.hiding() {
+        // What begins before a stand-in for the oldest ones was removed.
+        let stand_in = self.files.first().map(|file| file.name).filter(|name| name.number == 0);
+        for name in self.hiding().into_iter().filter(|name| stand_in.is_none_or(|it| it.first <= name.first))
+        {
             if let Err(index) = self.files.binary_search_by_key(&name.number, |file| file.name.number)
                 && (1..self.files.len()).contains(&index)
             {
@@ -529,11 +532,12 @@ impl Files {
     }
 
     /// Before the first commit: its owner knows that no record from position `first` on was removed. If they are not there, their files were
-    /// lost. An empty one takes their place, so they count as damaged.
+    /// lost. An empty one takes their place, so they count as damaged. It has the number 0, and so hides none that is put back.
     pub fn expect_from(&mut self, first: u64) {
         if let Some(number) = self.files.first().and_then(|file| file.name.number.checked_sub(1))
             && first < self.oldest()
         {
+            let number = if planted!(StandInHides) { number } else { 0 };
             self.make_again(0, Name { number, first, log: self.log });
         }
     }

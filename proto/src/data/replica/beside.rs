@@ -38,8 +38,10 @@ enum What {
     Patch(u64, u64),
     /// How much room there is for a patch with these positions and bytes, and how much has to stay free.
     Room(Range<u64>, Vec<u8>, u64),
-    /// The write of a patch with so many bytes.
-    Patching(u64),
+    /// The write of the patch that begins at this position, with so many bytes;
+    Patching(u64, u64),
+    /// and its sync.
+    Patched(Range<u64>),
     /// The removal of a patch that goes beyond the last record.
     Beyond,
     Other,
@@ -73,6 +75,8 @@ pub(super) struct Beside {
     pub has_note: bool,
     /// The note that was found speaks of a commit, of these files or of others that were here.
     pub had_commits: bool,
+    /// The folder of snapshots had files when the copy was opened.
+    pub has_snapshots: bool,
     noted: Option<Instant>,
     /// The first error of the steps to a new one.
     failed: Option<StoreError>,
@@ -95,6 +99,11 @@ impl Beside {
         self.forget_note();
         self.patches.clear();
         self.ask(What::List, StoreOp::List);
+    }
+
+    /// Whether there has been a copy with records here.
+    pub fn shows_copy(&self) -> bool {
+        self.had_commits || self.has_snapshots && !planted!(SnapshotsUnseen)
     }
 
     pub fn poll_store(&mut self) -> Option<(Ticket, StoreOp)> {
@@ -144,7 +153,7 @@ impl Beside {
                 self.events.push_back(Event::Patch { at, first, runs });
             }
             What::Room(positions, data, floor) => {
-                let coming = |what: &What| if let What::Patching(bytes) = what { *bytes } else { 0 };
+                let coming = |what: &What| if let What::Patching(_, bytes) = what { *bytes } else { 0 };
                 // Records may be about to take some, too.
                 let most = free.saturating_sub(floor) / 2;
                 if self.pending.values().map(coming).sum::<u64>() + data.len() as u64 <= most {
@@ -159,7 +168,9 @@ impl Beside {
                 self.events.push_back(Event::Made(error.map_or(Ok(()), Err)));
             }
             What::Note if error == Some(StoreError::NotFound) => self.has_note = false,
-            What::Note | What::Patching(_) | What::Other => {}
+            What::Patching(first, _) if error.is_some() => self.remove(first),
+            What::Patched(new) if error.is_none() => self.remove_within(new),
+            What::Note | What::Patching(..) | What::Patched(_) | What::Other => {}
         }
         None
     }
@@ -221,8 +232,17 @@ impl Beside {
         }
     }
 
-    /// Keeps the records at these positions, unless that takes of the `reserve`: then they are fetched again for the next reader.
-    pub fn patch(&mut self, positions: Range<u64>, runs: Vec<Run>, reserve: Option<u64>) {
+    /// Keeps the records from this position on, unless that takes of the `reserve`: then they are fetched again for the next reader.
+    /// Of those that the next patch has it keeps only the rest of a run, as a follower must not get half of one.
+    pub fn patch(&mut self, first: u64, runs: &[Run], reserve: Option<u64>) {
+        let next = self.next_patch(first).filter(|_| !planted!(PatchesPileUp)).unwrap_or(u64::MAX);
+        let mut positions = first..first;
+        let is_new = |run: &&Run| {
+            let is_new = positions.end < next;
+            positions.end += if is_new { run.len().into() } else { 0 };
+            is_new
+        };
+        let runs = runs.iter().take_while(is_new).cloned().collect();
         let data = Content { marks: Marks::new(), runs }.to_vec();
         match reserve {
             Some(floor) => self.ask(What::Room(positions, data, floor), StoreOp::Space),
@@ -233,10 +253,19 @@ impl Beside {
     fn write_patch(&mut self, positions: Range<u64>, data: Vec<u8>) {
         self.remove(positions.start);
         self.patches.insert(positions.start, positions.end);
-        let file = patch_name(positions);
+        let file = patch_name(positions.clone());
         self.ask(What::Other, StoreOp::Open { file: file.clone(), exclusive: false });
-        self.write(What::Patching(data.len() as u64), file.clone(), data);
-        self.ask(What::Other, StoreOp::Sync { file });
+        self.write(What::Patching(positions.start, data.len() as u64), file.clone(), data);
+        self.ask(What::Patched(positions), StoreOp::Sync { file });
+    }
+
+    /// Removes the patches that have only records of this one, if that is still there.
+    fn remove_within(&mut self, new: Range<u64>) {
+        if self.patches.get(&new.start) == Some(&new.end) {
+            let later = self.patches.range(new.clone()).skip(1);
+            let covered = Vec::from_iter(later.filter(|(_, end)| **end <= new.end).map(|(first, _)| *first));
+            covered.into_iter().for_each(|first| self.remove(first));
+        }
     }
 
     /// Reads a patch with the record at this position, if there is one: then [`Event::Patch`] follows.
@@ -326,12 +355,15 @@ fn patch_name(positions: Range<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::Place;
+    use crate::replica::wire::own_run;
 
     #[test]
     fn patches_leave_the_reserve_free_also_when_several_come_at_once() {
         let mut beside = Beside::default();
-        let size = Content::default().to_vec().len() as u64;
-        [3..5, 5..7].into_iter().for_each(|positions| beside.patch(positions, Vec::new(), Some(1_000)));
+        let runs = [own_run(1, Place { term: 1, position: 1 }, None)];
+        let size = Content { marks: Marks::new(), runs: runs.to_vec() }.to_vec().len() as u64;
+        [4, 6].into_iter().for_each(|first| beside.patch(first, &runs, Some(1_000)));
         for (ticket, _) in Vec::from_iter(core::iter::from_fn(|| beside.poll_store())) {
             beside.handle_stored(ticket, Ok(Stored::Space { free: 1_000 + 2 * size }));
         }

@@ -560,9 +560,11 @@ impl Replicated {
         let has_files = self.disk.files.log() != self.random.max(1);
         let is_begun = if planted!(FirstFileKept) { self.disk.files.next() > 1 } else { has_files };
         let found = self.disk.opened().or_else(|Unsound| self.begin_to_rebuild().map(Some))?;
+        // It may have the note of earlier files until its first commit is durable.
+        let was_joining = self.beside.had_commits && self.disk.files.reached() == (0, 0);
         match (found, &self.opening) {
             // Only a copy has a note, and no commit is left of it. It may join another log now, so its snapshots must not fit the next files.
-            (None, Opening::Join(_)) if is_begun && self.beside.has_note => {
+            (None, Opening::Join(_)) if is_begun && (self.beside.has_note || was_joining) => {
                 self.disk.files.discard(self.random.max(1));
                 Ok(())
             }
@@ -571,10 +573,14 @@ impl Replicated {
                 Err(if has_commit { Failure::NotReplicated } else { Failure::Damaged })
             }
             (None, Opening::Recover | Opening::Restore) => Err(Failure::Empty),
+            // That note stays until a new copy begins, which has no vote at first: the files may be put back.
+            (None, Opening::Join(_)) if self.beside.had_commits && !planted!(NoteGoesFirst) => {
+                self.be_blank();
+                Ok(())
+            }
             // Before it promises anything. Else a loss of power could leave all copies without one, and so without a vote.
             (None, Opening::Join(_)) => {
-                // No commit is in file 0: an end there keeps for the next start that there were some.
-                self.beside.make_note((0, self.beside.had_commits.into()));
+                self.beside.make_note((0, 0));
                 Ok(())
             }
             (Some(_), Opening::Join(_)) if self.is_foreign() => Err(Failure::Foreign),

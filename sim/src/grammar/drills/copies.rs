@@ -13,7 +13,7 @@ use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
-fn is(due: ReplicaFailure) -> impl Fn(&LogError) -> bool {
+pub(super) fn is(due: ReplicaFailure) -> impl Fn(&LogError) -> bool {
     move |error| matches!(error, LogError::Replica { why, .. } if *why == due)
 }
 

@@ -473,6 +473,12 @@ impl Crew {
         }
     }
 
+    /// The same for one file of its copy, and the rules know that this disk is not sound.
+    pub fn loses(&self, node: u32, file: &str) {
+        self.folder(node, RECORDS).put(file, &[]);
+        self.removes(node, RECORDS, file);
+    }
+
     pub fn wipes(&self, node: u32) {
         [RECORDS, SNAPSHOTS, STATE].into_iter().for_each(|which| self.removes(node, which, ""));
     }

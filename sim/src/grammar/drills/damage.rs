@@ -1,15 +1,13 @@
 //! Records or snapshots are damaged, or cannot be read for a while.
 
-use net_sdk::log::{Entry, Gone, Start, WhenFull};
+use net_sdk::log::{Entry, Gone, LogError, Start, WhenFull};
 use net_sdk::{CallError, FoldError, rt};
 
 use super::crew::{
-    ALL, Crew, DESK, KEEP, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+    ALL, Crew, DESK, KEEP, LARGE, MINUTE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
 use super::gaps::apart;
 use super::tally::{self, Kind, LENIENT, NEW, OLD, Tally};
-use crate::LinkConfig;
-use crate::grammar::work::ms;
 use crate::plan::DiskFault;
 
 /// The voters lose a record in the middle, and its position is the answer.
@@ -79,61 +77,11 @@ pub(super) fn awaited(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], if is_back { &[] } else { &[Kind::Marked] })
 }
 
-/// The only voter opens before any lane does, and its program reads at once. Or that learner is gone, and is not waited for long.
-pub(super) fn at_learner(crew: &mut Crew) -> Outcome {
-    let voter = crew.id(1);
-    crew.open_as(&[1, 2], &|log| log.voters([voter]))?;
-    for kind in [Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain] {
-        crew.appends(1, kind, 0)?;
-        crew.world.run_for(WATCH / 8)?;
-    }
-    crew.latest(2)?;
-    crew.kills(1);
-    crew.damages(1, &Kind::Marked.record(0))?;
-    let is_there = crew.case([true, false]);
-    if is_there {
-        crew.world.set_links(1, 2, &LinkConfig::delay(ms(100)));
-        // Longer than its turn lasts.
-        crew.folder(2, RECORDS).delay_next(ms(7_000));
-    } else {
-        crew.kills(2);
-    }
-    crew.open(&[1])?;
-    crew.compute(&[1], LENIENT)?;
-    crew.agree(&[1], if is_there { &[] } else { &[Kind::Marked] })
-}
-
-/// The learner is heard, and has a record that the only voter has lost; but its disk hangs, or fails for good.
-pub(super) fn learner_withholds(crew: &mut Crew) -> Outcome {
-    let voter = crew.id(1);
-    crew.open_as(&[1, 2], &|log| log.voters([voter]))?;
-    apart(crew, &[Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain])?;
-    crew.latest(2)?;
-    crew.closes(1)?;
-    crew.damages(1, &Kind::Marked.record(0))?;
-    let disk = crew.folder(2, RECORDS);
-    if crew.case([true, false]) {
-        disk.stall();
-    } else {
-        disk.fail_reads(disk.names().into_iter().collect());
-    }
-    crew.open(&[1])?;
-    crew.compute(&[1], LENIENT)?;
-    crew.agree(&[1], &[Kind::Marked])?;
-    disk.go_on();
-    disk.fail_reads([].into());
-    Ok(())
-}
-
 /// The older half of its files.
 fn loses_oldest(crew: &mut Crew, node: u32) {
     crew.kills(node);
     let files = crew.files(node, RECORDS, "0");
-    for file in files.iter().take(files.len() / 2) {
-        // So the rules know that this disk is not sound.
-        crew.folder(node, RECORDS).put(file, &[]);
-        crew.removes(node, RECORDS, file);
-    }
+    files.iter().take(files.len() / 2).for_each(|file| crew.loses(node, file));
 }
 
 /// All keep their records for a state whose member is away. One loses its oldest files, which it had a reason to remove.
@@ -615,4 +563,36 @@ pub(super) fn in_turn(crew: &mut Crew) -> Outcome {
     VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
     crew.open(&[1, 2, 3, SPARE])?;
     crew.has_all(SPARE)
+}
+
+/// A reader pages back through a stretch that its member has lost, and that is longer than a patch.
+pub(super) fn backwards(crew: &mut Crew) -> Outcome {
+    const COUNT: usize = 80;
+    crew.found(ALL)?;
+    let (log, each) = (crew.log(1), crew.case([1, 10]));
+    let last = crew.does(1, "available: records are confirmed", async move {
+        for _ in 0..COUNT / each {
+            log.append_all(&vec![Kind::Plain.record(LARGE); each])?.await?;
+        }
+        Ok::<_, LogError>(log.last())
+    })?;
+    let positions = last + 1 - COUNT as u64..=last;
+    crew.records.extend(positions.clone().map(|at| (at, Kind::Plain)));
+    apart(crew, &[Kind::Marked, Kind::Plain])?;
+    crew.latest(2)?;
+    crew.closes(2)?;
+    (0..COUNT).try_for_each(|_| crew.damages(2, &Kind::Plain.record(LARGE)))?;
+    crew.open(&[2])?;
+    for position in positions.rev() {
+        let is_there = crew.finds(2, position)?;
+        crew.holds("kept: a damaged record comes from another member", is_there)?;
+    }
+    crew.world.run_for(WATCH / 8)?;
+    let disk = crew.folder(2, RECORDS);
+    let sizes = crew.files(2, RECORDS, "patch").into_iter().filter_map(|it| Some(disk.content(&it)?.len()));
+    let records = sizes.sum::<usize>() / LARGE;
+    crew.holds(
+        &format!("room: patches have {records} records for {COUNT}"),
+        (COUNT..2 * COUNT).contains(&records),
+    )
 }

@@ -5,6 +5,7 @@
 
 mod again;
 mod appends;
+mod backups;
 mod calls;
 mod copies;
 mod crew;
@@ -18,6 +19,7 @@ mod gaps;
 mod healing;
 mod latest;
 mod leaders;
+mod learners;
 mod limits;
 mod orders;
 mod outdated;
@@ -495,13 +497,17 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("one member has a guard of its own against a bus", outdated::strict),
     ("the two members next to a bus are restarted in turn", outdated::rolling),
     ("a fetch that was given up is slow to end", spoiled::overlapping),
-    ("only a learner has a record that the only voter reads as it starts", damage::at_learner),
+    ("only a learner has a record that the only voter reads as it starts", learners::at_start),
     ("a leader has lost files that a state needs, whose member is away", damage::oldest_file),
     ("a leader has lost its oldest files, and the only snapshot", damage::oldest_and_snapshot),
     ("a copy has removed files, and not noted that", damage::removed_unnoted),
     ("an archive has a damaged record that another one has from before a gap", damage::before_gap),
-    ("a learner that is heard does not give a damaged record", damage::learner_withholds),
+    ("a learner that is heard does not give a damaged record", learners::withholds),
     ("a snapshot is replaced while it is read for a member", spoiled::revived),
+    ("the learner with a damaged record cannot read for a moment", learners::stumbles),
+    ("the oldest files of the only voter are put back", backups::oldest),
+    ("all files of the only voter are put back", backups::all),
+    ("a reader goes backwards through damaged records", damage::backwards),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

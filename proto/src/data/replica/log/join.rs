@@ -3,13 +3,29 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{Failure, Opening, Other, Phase, Replicated};
+use super::{Failure, Opening, Other, Phase, Replicated, Told};
 use crate::identity::EntityId;
-use crate::replica::founding::{Begin, Stand, Voters};
+use crate::replica::founding::{Begin, Founding, Stand, Voters};
 use crate::replica::{Kept, Replica};
 use crate::time::Instant;
 
 impl Replicated {
+    /// The same copy, whose folder has files of snapshots. If its records are gone, it founds no log in their place.
+    #[must_use]
+    pub const fn beside_snapshots(mut self, has_any: bool) -> Self {
+        self.beside.has_snapshots = has_any;
+        self
+    }
+
+    /// It has no records, and may take part from now on.
+    pub(super) fn be_blank(&mut self) {
+        let Opening::Join(voters) = &self.opening else { return };
+        let mut founding = Founding::new(self.me, voters.clone(), self.random);
+        founding.had_log = self.beside.shows_copy();
+        self.phase = Phase::Blank(founding);
+        self.told.push_back(Told::From(1));
+    }
+
     /// Takes the next step. Whether a copy has begun.
     pub(super) fn join(&mut self, now: Instant) -> Result<bool, Failure> {
         self.before_founding(now);
@@ -35,7 +51,7 @@ impl Replicated {
         // Not the number of the files: they may be what is left of a copy that has promised something.
         let copy = self.random.max(1);
         let kept = match voters {
-            Some(_) if self.beside.had_commits => return Err(Failure::Lost),
+            Some(_) if self.beside.shows_copy() => return Err(Failure::Lost),
             Some(voters) => {
                 let mut kept =
                     Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect());

@@ -6,12 +6,11 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 
-use super::pull::{Lack, Need, PULLS, Pull, Search, placed};
+use super::pull::{Lack, Need, PATIENCE, PULLS, Pull, Pulls, Search, placed};
 use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::disk::{Runs, Unsound};
-use crate::replica::founding::Founding;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::{Answer, Holds, Upkeep};
@@ -31,6 +30,8 @@ const NOT_NOW: Duration = Duration::from_secs(2);
 pub(super) struct Mending {
     /// By the first position.
     damaged: BTreeMap<u64, Damage>,
+    /// By that position, too. A follower and a reader on another node give up sooner than a learner's time ends, and come again.
+    learners: BTreeMap<(u64, EntityId), Asked>,
     /// Links whose followers need what nobody could give.
     starved: Vec<u64>,
     /// When those are tried again, and the next second of `alone` is over.
@@ -94,14 +95,29 @@ struct Damage {
     is_reading: bool,
     /// or the members are asked.
     search: Search,
-    /// When that began.
-    since: Option<Instant>,
-    /// At the end of the last round all voters lacked them for good.
-    is_up_to_learners: bool,
     /// A patch has them, and could not be read.
     is_unread: bool,
     /// The files have a hole there: all voters were asked before, so none that is away is waited for.
     is_hole: bool,
+}
+
+/// How long a learner has been asked for damaged records in vain.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    /// When it had its first turn,
+    first: Instant,
+    /// and the last one at which it owed no answer.
+    anew: Instant,
+    /// When somebody last waited for those records. After [`LEARNERS`] without that, its time begins again.
+    wanted: Instant,
+}
+
+impl Asked {
+    /// Whether its time is over, and it has had a whole turn for the answer that it owes.
+    fn is_overdue(&self, now: Instant, pulls: &Pulls) -> bool {
+        let is_late = pulls.is_owed() && now.since(self.anew) >= Duration::from_secs(PATIENCE.into());
+        is_late && !pulls.is_coming && now.since(self.first) >= LEARNERS
+    }
 }
 
 fn start_of(part: &Part) -> u64 {
@@ -219,12 +235,9 @@ impl Replicated {
                 if mem::take(&mut self.mending.awaits_note) {
                     result.map_err(|why| Failure::Files(why.into()))?;
                 }
-                if let (Phase::Opening, Opening::Join(voters)) = (&self.phase, &self.opening) {
+                if let (Phase::Opening, Opening::Join(_)) = (&self.phase, &self.opening) {
                     result.map_err(|why| Failure::Files(why.into()))?;
-                    let mut founding = Founding::new(self.me, voters.clone(), self.random);
-                    founding.had_log = self.beside.had_commits;
-                    self.phase = Phase::Blank(founding);
-                    self.told.push_back(Told::From(1));
+                    self.be_blank();
                 }
             }
             // These records are not lost for good, whatever the others say.
@@ -251,9 +264,8 @@ impl Replicated {
         let Some(damage) = self.mending.damaged.get_mut(&from) else { return };
         match answer {
             Answer::Records { runs, .. } => {
-                let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
                 let reserve = (!self.disk.keeps_all).then(|| self.disk.reserve.whole());
-                self.beside.patch(from..from + count, runs.clone(), reserve);
+                self.beside.patch(from, &runs, reserve);
                 self.give_fetched(from, runs);
             }
             Answer::NotNow => damage.search.pass(node, Lack::ForNow),
@@ -270,6 +282,7 @@ impl Replicated {
     fn give_fetched(&mut self, first: u64, runs: Vec<Run>) {
         let (runs, end) = placed(first, runs);
         let end = end.min(self.disk.summary.applied + 1).max(first);
+        self.mending.learners.retain(|(at, _), _| !(first..end).contains(at));
         for at in self.mending.damaged.range(first..end).map(|(at, _)| *at).collect::<Vec<_>>() {
             let (Runs(runs), next) = placed(at, runs.between(at, end - 1));
             let parts: Vec<Part> =
@@ -293,7 +306,16 @@ impl Replicated {
         if matches!(self.phase, Phase::Keeping(..)) {
             self.mending.opened.get_or_insert(now);
         }
-        let lost = self.mending.lost;
+        let Mending { learners, damaged, lost, .. } = &mut self.mending;
+        learners.retain(|(first, _), asked| {
+            let is_recent = now.since(asked.wanted) < LEARNERS;
+            if damaged.contains_key(first) {
+                asked.wanted = now;
+                return is_recent;
+            }
+            is_recent && !planted!(LearnerTimedAnew)
+        });
+        let lost = *lost;
         self.others.values_mut().for_each(|other| other.pulls.has_damage_waiting = false);
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
             self.ask_for(now, first, &mut damage);
@@ -354,16 +376,22 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
-        let waited = now.since(*damage.since.get_or_insert(now));
+        let asked = |node: &EntityId| self.mending.learners.get(&(first, *node));
         let mut heard = Vec::from_iter(self.others.iter().filter(|(node, _)| replica.hears(node)));
-        // A learner's second turn does not outlast its time.
-        if damage.is_up_to_learners && waited >= LEARNERS {
-            heard.retain(|(node, it)| {
-                it.pulls.is_coming || replica.members().voters().any(|voter| voter.node == **node)
-            });
-        }
+        let votes = |node: &EntityId| replica.members().voters().any(|voter| voter.node == *node);
+        heard.retain(|(node, it)| {
+            votes(node) || !asked(node).is_some_and(|its| its.is_overdue(now, &it.pulls))
+        });
         heard.sort_by_key(|(node, _)| self.remoteness(node));
         if let Some(node) = damage.search.turn(now, first, heard.iter().copied()) {
+            if !votes(&node) {
+                let began = if planted!(LearnerHurried) { self.mending.opened.unwrap_or(now) } else { now };
+                let new = Asked { first: began, anew: now, wanted: now };
+                let asked = self.mending.learners.entry((first, node)).or_insert(new);
+                if self.others.get(&node).is_some_and(|it| !it.pulls.is_owed()) {
+                    asked.anew = now;
+                }
+            }
             // A patch that goes beyond its last record would be removed at the next start.
             let through = self.disk.summary.applied.min(damage.reach - 1).max(first);
             return self.pull(node, Need::Damage, first, through);
@@ -386,17 +414,15 @@ impl Replicated {
         let is_new = self.mending.opened.is_some_and(|opened| now.since(opened) < LEARNERS);
         let awaits_learner =
             is_new && learners().any(|it| !replica.hears(&it.node)) && !planted!(LearnerUnasked);
-        let may_answer = |node: &EntityId| match damage.search.lack_of(node) {
-            Some(Lack::Late) => waited < LEARNERS,
-            _ => waited < NOT_NOW,
-        } || planted!(LearnerStalls);
-        let awaits_answer = learners().any(|it| replica.hears(&it.node) && may_answer(&it.node));
-        let is_up_to_learners = voters().all(lacks);
-        let is_lost = is_up_to_learners && !awaits_learner && !awaits_answer;
+        let may_answer = |node: &EntityId| {
+            let time = if damage.search.lack_of(node) == Some(Lack::Late) { LEARNERS } else { NOT_NOW };
+            asked(node).is_some_and(|it| now.since(it.first) < time) || planted!(LearnerStalls)
+        };
+        let answering = || learners().map(|it| &it.node).filter(|it| replica.hears(it) && may_answer(it));
+        let is_lost = !awaits_learner && voters().chain(answering()).all(lacks);
         let is_stuck = !awaits_learner
             && self.others.keys().any(waits)
-            && voters().all(|it| lacks(it) || waits(it) || needs(it));
-        damage.is_up_to_learners = is_up_to_learners;
+            && voters().chain(answering()).all(|it| lacks(it) || waits(it) || needs(it));
         // A follower would wait for them for ever.
         let hole = is_stuck.then(|| self.hole(first..damage.end)).flatten();
         for page in mem::take(&mut damage.pages) {
@@ -603,7 +629,7 @@ mod tests {
         copy.phase = Phase::Keeping(replica.into(), Stand::Keeps(7));
         let node = EntityId([2; 32]);
         copy.handle_link(Instant::ZERO, node, Link::Up(1));
-        copy.beside.patch(3..5, Vec::new(), None);
+        copy.beside.patch(3, &[wire::own_run(1, Place { term: 1, position: 3 }, None)], None);
         let parts = Ok([Part::Lost { positions: 3..5, why: Gone::Damaged }].into());
         copy.paged(Page { reader: OWN | 1, parts, next: Cursor::new(5) });
         assert!(copy.watch_reads(Instant::ZERO));
