@@ -166,21 +166,21 @@ fn a_member_names_the_fold_for_which_it_keeps_too_much() {
 }
 
 #[test]
-fn the_snapshots_of_a_copy_that_has_lost_its_records_stay_until_it_begins_anew() {
+fn the_snapshots_of_a_copy_that_has_lost_its_records_stay_and_keep_it_from_founding_a_log() {
     let mut all = Machines::new(&[""]);
     all.open([0], |log| log.replicas(1).keep(KEEP));
     let _count = open::<Tally<false>>(&mut all, 0).unwrap();
     write(&mut all, 10);
     all.run_for(secs(2));
     let (disk, snapshots) = (all.world.disk(0, LOG), all.world.disk(0, format!("{LOG}/snapshots")));
-    for (left, opens) in [("reached", false), ("", true)] {
+    for left in ["reached", ""] {
         all.crash(0);
         let lost = disk.names().into_iter().filter(|file| file != left);
         lost.for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
         all.start(0);
         let log = all.on(0, all.node(0).log("orders").replicas(1).open());
         all.run_for(secs(1));
-        assert_eq!((log.is_ok(), snapshots.names().is_empty()), (opens, opens));
+        assert_eq!((log.is_ok(), snapshots.names().is_empty()), (false, false));
     }
 }
 

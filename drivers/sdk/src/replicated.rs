@@ -12,6 +12,7 @@ mod backlog;
 mod checkpoint;
 mod compare;
 mod keeping;
+mod remains;
 mod rescue;
 mod snapshots;
 mod states;
@@ -312,7 +313,8 @@ impl ReplicatedLogBuilder {
         operator::answer(&mesh).await;
         let is_near = near.is_some_and(|near| open_copy(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
-        let (is_join, is_recovery) = (matches!(opening, Opening::Join(_)), opening == Opening::Recover);
+        let (is_recovery, may_have_remains) =
+            (opening == Opening::Recover, remains::may_exist(&*mesh.rt(), &folder));
         let found = |number, records, folds| {
             snapshots::set_aside(mesh.rt(), folder.clone(), number, records, folds, is_recovery)
         };
@@ -325,12 +327,15 @@ impl ReplicatedLogBuilder {
             timeouts,
             site,
             is_on_trial,
-            has_snapshots: is_join && store::has_files(mesh.rt(), &folder).await,
+            may_have_remains,
         };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how, found)
                 .await?;
         drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, dead, is_learner, group.clone())));
+        if may_have_remains && group.status().log.is_none() {
+            drop(rt::spawn_on(mesh.rt(), remains::look(mesh.rt(), folder.clone(), group.clone())));
+        }
         copies::review(&mesh);
         let (end, shelf) = (group.end(), snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
         if is_recovery {

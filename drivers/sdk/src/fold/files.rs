@@ -20,9 +20,12 @@ use crate::rt;
 /// Locked by whoever writes.
 const LOCK: &str = "lock";
 
+/// The name of a fold's folder begins so.
+pub(crate) const FOLDER: &str = "fold-";
+
 /// Where the snapshots of a fold are, inside the folder of its log.
 pub(crate) fn beside(log: &Path, name: &str) -> PathBuf {
-    log.join(format!("fold-{name}"))
+    log.join(format!("{FOLDER}{name}"))
 }
 
 fn wrong(folder: &Path, why: impl Display) -> FoldError {

@@ -83,7 +83,7 @@ use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
 pub use each::Each;
-pub(crate) use files::{is_foreign, set_aside};
+pub(crate) use files::{FOLDER, is_foreign, set_aside};
 pub use record::{decode, encode};
 pub use sample::Verdict;
 pub use table::{Row, Table};

@@ -583,7 +583,7 @@ impl Shelf {
     /// Has a fold of this node make a snapshot with all records that the copy has removed, unless there is one. A fold that is new may have
     /// found those in memory, and nothing else would have them after a restart. False: it has all of them, and no snapshot came of it.
     pub async fn cover_gone(&self, name: &str) -> bool {
-        let gone = self.group.gone();
+        let gone = self.group.lacking();
         if self.covers(name) >= gone || !self.makes(name) || net_proto::planted!(MemoryTrusted) {
             return true;
         }

@@ -123,7 +123,7 @@ impl Rescue {
             loop {
                 let is_open_elsewhere = group.is_open_elsewhere(&fold);
                 if is_open_elsewhere {
-                    round(&mesh, group, &Wish::whole(&fold, group.gone()), None).await;
+                    round(&mesh, group, &Wish::whole(&fold, group.lacking()), None).await;
                 }
                 _ = rt::timeout(MAKING, shelf.cover_gone(&fold)).await;
                 // Whoever opens it next waits for this.

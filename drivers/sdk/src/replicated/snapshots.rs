@@ -18,7 +18,7 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
-use net_proto::replica::{Form, Keeping, Note, Offers, Saved, Stall};
+use net_proto::replica::{Form, Keeping, Note, Offers, Saved, Stall, Status};
 use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
@@ -145,9 +145,10 @@ enum News {
     InVain(String),
 }
 
-/// Removes snapshots whose records are gone, but only once the copy has begun anew: if it does not open, they may be all that is left.
+/// Removes snapshots whose records are gone, but only once the copy has begun anew with a leader: if it does not open, they may be all that is left.
 async fn sweep(store: Store, group: Group, orphans: Vec<String>) {
-    if group.until(|status| status.log.is_some()).await.is_ok() {
+    let has_begun = |it: &Status| it.leader.is_some() || it.log.is_some() && net_proto::planted!(SweptEarly);
+    if group.until(has_begun).await.is_ok() {
         for file in orphans {
             store.remove(file).await;
         }

@@ -32,16 +32,6 @@ pub(super) fn list_of(bytes: &[u8]) -> Option<List> {
     bytes.chunks(CHUNK).all(|chunk| list.add(chunk)).then_some(list)
 }
 
-/// Whether the copy in this folder is known to have files of snapshots, whichever records they belong to.
-pub(super) async fn has_files(runtime: Arc<dyn Runtime>, log_folder: &Path) -> bool {
-    // To list a folder makes it.
-    if !runtime.folders(log_folder).is_ok_and(|all| all.iter().any(|name| name == SNAPSHOTS)) {
-        return false;
-    }
-    let listed = Store::new(runtime, log_folder, 0).run([StoreOp::List]).await;
-    matches!(listed, Ok(Stored::Names(files)) if files.iter().any(|file| Saved::in_file(file).is_some()))
-}
-
 /// See [`Store::list`].
 #[derive(Default)]
 pub(super) struct Listed {

@@ -56,8 +56,8 @@ pub struct Replicating {
     pub site: Site,
     /// It takes the vote of no other node before [`Group::end_trial`].
     pub is_on_trial: bool,
-    /// See [`Replicated::beside_snapshots`].
-    pub has_snapshots: bool,
+    /// Without records it founds no log before it is told [whether snapshots are left](Group::found_remains).
+    pub may_have_remains: bool,
 }
 
 /// By the first sequence: how many records depend on which last position, and the name of that append if it has one.
@@ -102,6 +102,8 @@ pub(super) struct Desk {
     roll_calls: u64,
     /// Whether the disk refuses snapshots, if that is news.
     refused: Option<bool>,
+    /// See [`Group::found_remains`].
+    remains: Option<bool>,
     /// A chunk of one has come.
     has_fetched: bool,
     /// Snapshots that did not come.
@@ -121,6 +123,8 @@ pub(super) struct Desk {
     promised: BTreeMap<String, Note>,
     /// See [`Group::gone`].
     gone: u64,
+    /// See [`Group::lacking`].
+    lacking: u64,
     /// Readers may have come so far before the copy was opened; 0 once it is known to have all that they saw.
     shown_before: u64,
     /// How the log stands, and since when.
@@ -312,6 +316,11 @@ impl Group {
         lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.gone)
     }
 
+    /// The same, or a later one that was in its oldest files, if those are lost and it has not fetched that again.
+    pub fn lacking(&self) -> u64 {
+        lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.lacking)
+    }
+
     /// The notes about folds that the marks of the copy had when it was opened.
     pub fn promised(&self) -> BTreeMap<String, Note> {
         lock(&self.0.state).desk.as_ref().map(|desk| desk.promised.clone()).unwrap_or_default()
@@ -433,6 +442,11 @@ impl Group {
     /// Whether the disk has just refused a snapshot that was fetched. Other members do not wait for a copy that cannot keep theirs.
     pub fn refused(&self, is_refused: bool) {
         self.tell(|desk| desk.refused = Some(is_refused));
+    }
+
+    /// Whether the folder of a copy without records has snapshots of an earlier one. Then it founds no log, and helps nobody to.
+    pub fn found_remains(&self, exist: bool) {
+        self.tell(|desk| desk.remains = Some(exist));
     }
 
     /// Another chunk of a snapshot is on the disk. Other members wait for a copy only while it gets on.
@@ -576,10 +590,14 @@ impl Log {
         copy = copy
             .at(how.site.clone(), how.timeouts)
             .on_trial(how.is_on_trial)
-            .beside_snapshots(how.has_snapshots);
+            .awaiting_remains(how.may_have_remains);
         let number = loop {
             if let Some((number, end)) = copy.found() {
-                copy.found_snapshots(found(number, copy.gone() + 1..end + 1, copy.promised()).await?);
+                copy.found_snapshots(found(number, copy.lacking() + 1..end + 1, copy.promised()).await?);
+                if copy.gone() < copy.lacking() {
+                    let (first, last) = (copy.gone() + 1, copy.lacking());
+                    tracing::warn!(log = %how.name, first, last, "a copy has lost its oldest files, and needs other members for their records: put them back, or remove its folder");
+                }
             }
             while let Some((ticket, op)) = copy.poll_store() {
                 storage.submit(ticket, op);
@@ -617,6 +635,7 @@ impl Log {
             standings: Standings::default(),
             roll_calls: 0,
             refused: None,
+            remains: None,
             has_fetched: false,
             stalled: Vec::new(),
             open: None,
@@ -627,6 +646,7 @@ impl Log {
             end: copy.end(),
             promised: copy.promised(),
             gone: copy.gone(),
+            lacking: copy.lacking(),
             shown_before: copy.end(),
             name: how.name.clone(),
             status: copy.status(),

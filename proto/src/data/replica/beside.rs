@@ -75,8 +75,8 @@ pub(super) struct Beside {
     pub has_note: bool,
     /// The note that was found speaks of a commit, of these files or of others that were here.
     pub had_commits: bool,
-    /// The folder of snapshots had files when the copy was opened.
-    pub has_snapshots: bool,
+    /// Whether the folder had snapshots when the copy was opened; `None`: it has not been told yet.
+    pub has_snapshots: Option<bool>,
     noted: Option<Instant>,
     /// The first error of the steps to a new one.
     failed: Option<StoreError>,
@@ -86,6 +86,11 @@ pub(super) struct Beside {
 }
 
 impl Beside {
+    /// Of a folder without snapshots.
+    pub fn new() -> Self {
+        Self { has_snapshots: Some(false), ..Self::default() }
+    }
+
     fn ask(&mut self, what: What, op: StoreOp) {
         let ticket = Ticket(TICKETS + self.asked);
         self.asked += 1;
@@ -103,7 +108,7 @@ impl Beside {
 
     /// Whether there has been a copy with records here.
     pub fn shows_copy(&self) -> bool {
-        self.had_commits || self.has_snapshots && !planted!(SnapshotsUnseen)
+        self.had_commits || self.has_snapshots == Some(true) && !planted!(SnapshotsUnseen)
     }
 
     pub fn poll_store(&mut self) -> Option<(Ticket, StoreOp)> {
@@ -281,6 +286,14 @@ impl Beside {
     pub fn reading_for(&self, position: u64) -> Option<Ticket> {
         let is_it = |what: &What| matches!(what, What::Patch(_, at) if *at == position);
         self.pending.iter().find(|(_, what)| is_it(what)).map(|(ticket, _)| *ticket)
+    }
+
+    /// The last of these positions that no patch has.
+    pub fn last_unpatched(&self, positions: Range<u64>) -> Option<u64> {
+        let patches = self.patches.range(..positions.end).rev();
+        let end =
+            patches.fold(positions.end, |end, (first, its)| if end <= *its { end.min(*first) } else { end });
+        (positions.start < end).then(|| end - 1)
     }
 
     /// Where the first patch behind this position begins.

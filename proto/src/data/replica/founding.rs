@@ -62,6 +62,8 @@ pub(super) struct Founding {
     mute: BTreeMap<EntityId, Option<Instant>>,
     /// This node had a copy, and has lost it: it pledges to no proposal.
     pub had_log: bool,
+    /// It does not know that yet.
+    pub only_joins: bool,
     /// It proposes nothing, and takes back what it has: the mesh could not tell others of its log.
     pub abstains: bool,
     /// It would have pledged in the last step.
@@ -81,6 +83,7 @@ impl Founding {
             may_exist: false,
             mute: BTreeMap::new(),
             had_log: false,
+            only_joins: false,
             abstains: false,
             refuses: false,
             until: None,
@@ -130,7 +133,7 @@ impl Founding {
             self.stand = Stand::Pledged(log);
             return Some(Begin { log, voters: None });
         }
-        if self.voters == Voters::Existing {
+        if self.voters == Voters::Existing || self.only_joins {
             return None;
         }
         // Who was told the voters helps nobody to found a log with others.

@@ -250,7 +250,7 @@ impl Replicated {
             random,
             phase: Phase::Opening,
             disk,
-            beside: Beside::default(),
+            beside: Beside::new(),
             trimming,
             base: None,
             archive: None,

@@ -1,11 +1,14 @@
-//! Files of the only voter are missing at a start, and are put back. That start must not have cost it anything.
+//! Files of a copy are missing at a start, and are put back. That start must not have cost it anything.
 
 use net_sdk::ReplicatedLogBuilder;
 use net_sdk::log::ReplicaFailure;
 
 use super::copies::is;
-use super::crew::{Crew, KEEP, Outcome, RECORDS, WATCH};
+use super::crew::{Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
 use super::tally::{Kind, OLD};
+use crate::plan::DiskFault;
+
+const UNCONFIRMED: &str = "never committed";
 
 /// Takes these files out of the folder of machine 1. What they had.
 fn take(crew: &Crew, files: &[String]) -> Vec<(String, Vec<u8>)> {
@@ -60,4 +63,107 @@ pub(super) fn all(crew: &mut Crew) -> Outcome {
     crew.appends(1, Kind::Plain, 0)?;
     crew.compute(&[1], OLD)?;
     crew.agree(&[1], &[])
+}
+
+/// The same, and only the state's own snapshot is left; or the others cannot be listed at first.
+pub(super) fn hidden(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.open_as(&[1], &alone)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1])?;
+    crew.closes(1)?;
+    let gone = crew.case([SNAPSHOTS, STATE]);
+    [RECORDS, gone].into_iter().for_each(|which| crew.removes(1, which, ""));
+    crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    let opening = crew.begin_to_open(&[1], &alone)?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.folder(1, SNAPSHOTS).mend(0);
+    let opened = crew.ends("opened: the log is, or is not", &opening[0])?;
+    crew.holds(
+        "one: no empty log takes the place of lost records",
+        opened.is_err_and(|it| is(ReplicaFailure::Lost)(&it)),
+    )?;
+    crew.wipes(1);
+    crew.open_as(&[1], &alone)
+}
+
+/// That start meets a reader which was long away, and becomes a copy of what that has.
+pub(super) fn beside_reader(crew: &mut Crew) -> Outcome {
+    let voter = crew.id(1);
+    crew.keep = KEEP;
+    crew.open_as(&[1, 2], &|log| log.voters([voter]))?;
+    crew.kills(2);
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1])?;
+    crew.closes(1)?;
+    let (backup, snapshots) = (take(crew, &crew.files(1, RECORDS, "")), crew.snapshots(1));
+    let openings = crew.begin_to_open(&[1, 2], &|log| log.existing())?;
+    crew.wait("opened: not without a leader", 2 * WATCH, &openings[..1])?;
+    crew.equal("kept: its snapshots are", crew.snapshots(1), snapshots)?;
+    [1, 2].into_iter().for_each(|node| crew.kills(node));
+    crew.removes(1, RECORDS, "");
+    put_back(crew, &backup);
+    crew.open(&[1, 2])?;
+    crew.compute(&[2], OLD)?;
+    crew.agree(&[2], &[])
+}
+
+/// A file with records that were replaced is put back, and the one that has replaced them is not.
+pub(super) fn replaced(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.compute(&[2], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    let log = crew.log(1);
+    crew.does(1, "room: records are taken", async move { log.append_all(&[UNCONFIRMED; 40]).map(drop) })?;
+    crew.world.run_for(WATCH / 16)?;
+    crew.kills(1);
+    crew.cuts(1, false);
+    let backup = Vec::from_iter(
+        crew.files(1, RECORDS, "0")
+            .into_iter()
+            .filter_map(|file| crew.folder(1, RECORDS).content(&file).map(|bytes| (file, bytes))),
+    );
+    (0..8).try_for_each(|_| crew.appends(2, Kind::Plain, 0).map(drop))?;
+    crew.open(&[1])?;
+    // Its snapshot ends among the positions of those records.
+    crew.world.run_for(WATCH)?;
+    crew.rests(2)?;
+    crew.floods(2)?;
+    crew.closes(1)?;
+    take(crew, &crew.files(1, RECORDS, "0")[..=backup.len()]);
+    crew.open(&[1])?;
+    crew.closes(1)?;
+    put_back(crew, &backup);
+    crew.open(&[1])?;
+    // The first ones may be trimmed, but none is another.
+    crew.records.clone().into_keys().try_for_each(|position| crew.finds(1, position).map(drop))
+}
+
+/// Nothing is put back. The copy knows what it lacks, and so is not to be the only one: neither by `members`, nor by a recovery.
+pub(super) fn relied_on(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[2], OLD)?;
+    crew.kills(2);
+    crew.open(&[2])?;
+    crew.floods(2)?;
+    crew.closes(1)?;
+    take(crew, &crew.files(1, RECORDS, "0")[..1]);
+    crew.open(&[1])?;
+    if crew.case([true, false]) {
+        let id = crew.id(1);
+        crew.shows(2, "shown: a member lacks a state", WATCH, &|it| it.without_snapshot == [id])?;
+        // The first ones are the log's own.
+        crew.finds(1, 1)?;
+        crew.has_all(1)?;
+        return crew
+            .shows(2, "shown: it has fetched the records", WATCH, &|it| it.without_snapshot.is_empty());
+    }
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    let call = crew.builder(1)?.recover();
+    crew.fails(1, "refused: a recovery that costs a state", call, |it| {
+        it.to_string().contains("neither the records")
+    })?;
+    crew.open(&VOTERS)
 }

@@ -283,7 +283,7 @@ fn is_refused(crew: &mut Crew, node: u32) -> Outcome {
     })
 }
 
-/// The files behind its only snapshot are lost. The name begins anew only if that has no events.
+/// The files behind its only snapshot are lost. They may have had events, also if that has none.
 pub(super) fn behind_lost_files(crew: &mut Crew) -> Outcome {
     crew.keep = KEEP;
     crew.open_as(&[1], &|log| log.replicas(1))?;
@@ -298,14 +298,9 @@ pub(super) fn behind_lost_files(crew: &mut Crew) -> Outcome {
     crew.world.run_for(WATCH)?;
     (0..2).try_for_each(|_| crew.floods(1))?;
     crew.closes(1)?;
-    crew.files(1, RECORDS, "0").iter().take(2).for_each(|file| crew.removes(1, RECORDS, file));
+    crew.files(1, RECORDS, "0").iter().take(2).for_each(|file| crew.loses(1, file));
     crew.open(&[1])?;
-    if has_events {
-        return is_refused(crew, 1);
-    }
-    let channel = open(crew, 1, MANY)?;
-    publish(crew, 1, &channel, 0..3)?;
-    come(crew, 0..3)
+    is_refused(crew, 1)
 }
 
 /// Member 1 opens this name anew, and publishes. Whether it may.

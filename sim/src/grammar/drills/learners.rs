@@ -1,6 +1,7 @@
 //! The only voter has lost a record, and a learner has it.
 
 use net_sdk::log::Entry;
+use net_sdk::rt;
 
 use super::crew::{Crew, DESK, Outcome, RECORDS, SPARE, WATCH};
 use super::gaps::apart;
@@ -36,7 +37,7 @@ pub(super) fn at_start(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], if is_there { &[] } else { &[Kind::Marked] })
 }
 
-/// The learner is heard, but its disk hangs, or fails for good. A reader without a copy gives up sooner than its time ends.
+/// The learner is heard, but its disk hangs, or fails for good. A reader without a copy gives up sooner than its time ends, and asks seldom.
 pub(super) fn withholds(crew: &mut Crew) -> Outcome {
     let position = lose_record(crew)?;
     let disk = crew.folder(2, RECORDS);
@@ -51,7 +52,7 @@ pub(super) fn withholds(crew: &mut Crew) -> Outcome {
     let entry = crew.does(DESK, "lost: a reader without a copy is told", async move {
         loop {
             match log.read(position).await.map(|found| found.into_iter().next()) {
-                Ok(None) => {}
+                Ok(None) => rt::sleep(4 * WATCH).await,
                 found => return found,
             }
         }

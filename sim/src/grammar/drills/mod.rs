@@ -508,6 +508,10 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the oldest files of the only voter are put back", backups::oldest),
     ("all files of the only voter are put back", backups::all),
     ("a reader goes backwards through damaged records", damage::backwards),
+    ("the snapshots of a copy without records are not seen at once", backups::hidden),
+    ("the only voter starts without records beside an old reader", backups::beside_reader),
+    ("a file is put back whose last records were replaced", backups::replaced),
+    ("a copy that has lost its oldest file is to be the only one", backups::relied_on),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

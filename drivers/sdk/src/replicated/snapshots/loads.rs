@@ -131,7 +131,7 @@ impl Keeper {
 
     /// Asks for a snapshot of each fold of which this copy has none that reaches its records.
     pub(super) fn make_up(&mut self) {
-        let (mut before, gone) = (mem::take(&mut self.late), self.group.gone());
+        let (mut before, gone) = (mem::take(&mut self.late), self.group.lacking());
         for (name, (held, _)) in &self.held {
             if held.covers() < gone && !self.fetching.contains_key(name) {
                 let rescue =

@@ -230,7 +230,7 @@ impl Keeper {
         self.settle_spares().await?;
         let mut all = Vec::new();
         for saved in self.all_held() {
-            let (name, gone) = (&saved.name, self.group.gone());
+            let (name, gone) = (&saved.name, self.group.lacking());
             // A recovery closes the names of events, which have no snapshots of their own.
             let stays_open = self.shelf.is_open(name) && !Image::is_fold(name);
             let waits = self.shelf.programs().is_short(name) || self.loads.iter().any(|it| it.name == *name);
@@ -263,7 +263,7 @@ impl Keeper {
             return Ok(());
         }
         let (end, before) = (self.group.end(), self.group.status().log);
-        check_recovery(&self.store, &left, self.group.gone(), end).await?;
+        check_recovery(&self.store, &left, self.group.lacking(), end).await?;
         // The new log would have other records at its positions.
         if let Some(file) = strays.iter().find(|it| it.covers() > end).map(|it| self.store.file(it)) {
             return Err(format!(

@@ -277,6 +277,7 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
+        let remains = desk.remains.take();
         let roll_calls = desk.roll_calls;
         let (stays, is_settled) = (mem::take(&mut desk.stays), desk.unsettled() == 0);
         let has_room = desk.ready.is_empty() && self.copy.has_room();
@@ -311,6 +312,7 @@ impl Task {
             self.copy.keep_for_spare(spare);
             self.copy.handle_saved(now, saved, bytes);
         }
+        remains.into_iter().for_each(|exist| self.copy.handle_remains(now, exist));
         refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
         if has_fetched {
             self.copy.handle_fetched(now);
@@ -373,7 +375,7 @@ impl Task {
         }
         let changes = Changes::between(&desk.status, &status, &mut desk.warned);
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
-        (desk.end, desk.gone) = (self.copy.end(), self.copy.gone());
+        (desk.end, desk.gone, desk.lacking) = (self.copy.end(), self.copy.gone(), self.copy.lacking());
         if desk.status.is_current {
             desk.shown_before = 0;
         }

@@ -10,19 +10,23 @@ use crate::replica::{Kept, Replica};
 use crate::time::Instant;
 
 impl Replicated {
-    /// The same copy, whose folder has files of snapshots. If its records are gone, it founds no log in their place.
+    /// The same copy. If its folder may have snapshots, it founds no log before it is [told](Self::handle_remains); it may join one.
     #[must_use]
-    pub const fn beside_snapshots(mut self, has_any: bool) -> Self {
-        self.beside.has_snapshots = has_any;
+    pub const fn awaiting_remains(mut self, may_exist: bool) -> Self {
+        self.beside.has_snapshots = if may_exist { None } else { Some(false) };
         self
+    }
+
+    /// Whether its folder has snapshots. If its records are gone, it founds no log in their place.
+    pub fn handle_remains(&mut self, now: Instant, exist: bool) {
+        self.beside.has_snapshots = Some(exist);
+        self.settle(now);
     }
 
     /// It has no records, and may take part from now on.
     pub(super) fn be_blank(&mut self) {
         let Opening::Join(voters) = &self.opening else { return };
-        let mut founding = Founding::new(self.me, voters.clone(), self.random);
-        founding.had_log = self.beside.shows_copy();
-        self.phase = Phase::Blank(founding);
+        self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
         self.told.push_back(Told::From(1));
     }
 
@@ -30,6 +34,8 @@ impl Replicated {
     pub(super) fn join(&mut self, now: Instant) -> Result<bool, Failure> {
         self.before_founding(now);
         let Phase::Blank(founding) = &mut self.phase else { return Ok(false) };
+        founding.had_log = self.beside.shows_copy();
+        founding.only_joins = !founding.had_log && self.beside.has_snapshots.is_none();
         // Who has said nothing yet may keep the log.
         let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);
         let others = self.others.iter().map(|(node, other)| (*node, stand(other))).collect();

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 
-use super::pull::{Lack, Need, PATIENCE, PULLS, Pull, Pulls, Search, placed};
-use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
+use super::pull::{Lack, Need, PULLS, Pull, Search, placed};
+use super::{Failure, OWN, Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::disk::{Runs, Unsound};
@@ -30,7 +30,7 @@ const NOT_NOW: Duration = Duration::from_secs(2);
 pub(super) struct Mending {
     /// By the first position.
     damaged: BTreeMap<u64, Damage>,
-    /// By that position, too. A follower and a reader on another node give up sooner than a learner's time ends, and come again.
+    /// By that position, too. It outlasts a search: a follower is told after each round that it has to wait, and comes again.
     learners: BTreeMap<(u64, EntityId), Asked>,
     /// Links whose followers need what nobody could give.
     starved: Vec<u64>,
@@ -101,23 +101,12 @@ struct Damage {
     is_hole: bool,
 }
 
-/// How long a learner has been asked for damaged records in vain.
+/// How long somebody has waited for damaged records since a learner was first asked for them.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
-    /// When it had its first turn,
-    first: Instant,
-    /// and the last one at which it owed no answer.
-    anew: Instant,
-    /// When somebody last waited for those records. After [`LEARNERS`] without that, its time begins again.
-    wanted: Instant,
-}
-
-impl Asked {
-    /// Whether its time is over, and it has had a whole turn for the answer that it owes.
-    fn is_overdue(&self, now: Instant, pulls: &Pulls) -> bool {
-        let is_late = pulls.is_owed() && now.since(self.anew) >= Duration::from_secs(PATIENCE.into());
-        is_late && !pulls.is_coming && now.since(self.first) >= LEARNERS
-    }
+    waited: Duration,
+    /// When that was counted last.
+    at: Instant,
 }
 
 fn start_of(part: &Part) -> u64 {
@@ -308,12 +297,11 @@ impl Replicated {
         }
         let Mending { learners, damaged, lost, .. } = &mut self.mending;
         learners.retain(|(first, _), asked| {
-            let is_recent = now.since(asked.wanted) < LEARNERS;
+            let pause = now.since(asked.at);
             if damaged.contains_key(first) {
-                asked.wanted = now;
-                return is_recent;
+                *asked = Asked { waited: asked.waited + pause.min(REST), at: now };
             }
-            is_recent && !planted!(LearnerTimedAnew)
+            pause < 3 * REST
         });
         let lost = *lost;
         self.others.values_mut().for_each(|other| other.pulls.has_damage_waiting = false);
@@ -376,20 +364,22 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
-        let asked = |node: &EntityId| self.mending.learners.get(&(first, *node));
-        let mut heard = Vec::from_iter(self.others.iter().filter(|(node, _)| replica.hears(node)));
         let votes = |node: &EntityId| replica.members().voters().any(|voter| voter.node == *node);
-        heard.retain(|(node, it)| {
-            votes(node) || !asked(node).is_some_and(|its| its.is_overdue(now, &it.pulls))
-        });
+        let has_time = |node: &EntityId| {
+            let hangs = |it: &Other| it.pulls.is_overdue(now, LEARNERS) && !planted!(LearnerStalls);
+            replica.hears(node) && (votes(node) || !self.others.get(node).is_some_and(hangs))
+        };
+        let mut heard = Vec::from_iter(self.others.iter().filter(|(node, _)| has_time(node)));
         heard.sort_by_key(|(node, _)| self.remoteness(node));
         if let Some(node) = damage.search.turn(now, first, heard.iter().copied()) {
             if !votes(&node) {
-                let began = if planted!(LearnerHurried) { self.mending.opened.unwrap_or(now) } else { now };
-                let new = Asked { first: began, anew: now, wanted: now };
-                let asked = self.mending.learners.entry((first, node)).or_insert(new);
-                if self.others.get(&node).is_some_and(|it| !it.pulls.is_owed()) {
-                    asked.anew = now;
+                let since = self.mending.opened.filter(|_| planted!(LearnerHurried)).unwrap_or(now);
+                self.mending
+                    .learners
+                    .entry((first, node))
+                    .or_insert(Asked { waited: now.since(since), at: now });
+                if let Some(other) = self.others.get_mut(&node).filter(|_| !planted!(LearnerTimedAnew)) {
+                    other.pulls.awaited_since.get_or_insert(now);
                 }
             }
             // A patch that goes beyond its last record would be removed at the next start.
@@ -416,9 +406,10 @@ impl Replicated {
             is_new && learners().any(|it| !replica.hears(&it.node)) && !planted!(LearnerUnasked);
         let may_answer = |node: &EntityId| {
             let time = if damage.search.lack_of(node) == Some(Lack::Late) { LEARNERS } else { NOT_NOW };
-            asked(node).is_some_and(|it| now.since(it.first) < time) || planted!(LearnerStalls)
+            self.mending.learners.get(&(first, *node)).is_some_and(|it| it.waited < time)
+                || planted!(LearnerStalls)
         };
-        let answering = || learners().map(|it| &it.node).filter(|it| replica.hears(it) && may_answer(it));
+        let answering = || learners().map(|it| &it.node).filter(|it| has_time(it) && may_answer(it));
         let is_lost = !awaits_learner && voters().chain(answering()).all(lacks);
         let is_stuck = !awaits_learner
             && self.others.keys().any(waits)

@@ -13,7 +13,7 @@ use crate::replica::message::Message;
 use crate::replica::upkeep::{Answer, Upkeep};
 use crate::replica::{Place, Say};
 use crate::storage::StoreError;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 
 /// Readers with these bits read for a PULL that came over the link with the rest of the number.
 pub(super) const PULLS: u64 = OWN | 1 << 62;
@@ -56,6 +56,8 @@ pub(super) struct Pulls {
     pub is_coming: bool,
     /// For so many seconds a base has waited for that, under whichever leaders.
     pub waited: u8,
+    /// Since when damaged records have waited for it. Their readers may have given up, and come again.
+    pub awaited_since: Option<Instant>,
     /// So many MORE have followed it.
     ahead: u8,
     /// Damaged records are to be asked for next: a reader waits for those.
@@ -75,6 +77,11 @@ impl Pulls {
     /// Whether the other has yet to answer. A MORE behind the last record does not count.
     pub fn is_owed(&self) -> bool {
         self.sent.is_some_and(|(_, pull)| pull.from <= pull.through)
+    }
+
+    /// Whether damaged records have waited so long for an answer that is not on its way.
+    pub fn is_overdue(&self, now: Instant, time: Duration) -> bool {
+        !self.is_coming && self.awaited_since.is_some_and(|since| now.since(since) >= time)
     }
 
     /// Takes an answer from the records that were read, if they have the first one.
@@ -224,7 +231,7 @@ impl Replicated {
     pub(super) fn pulled(&mut self, now: Instant, node: EntityId, from: u64, mut answer: Answer) {
         let Some(other) = self.others.get_mut(&node) else { return };
         let Some((need, pull)) = other.pulls.sent.take_if(|(_, pull)| pull.from == from) else { return };
-        (other.pulls.is_coming, other.pulls.waited) = (false, 0);
+        (other.pulls.is_coming, other.pulls.waited, other.pulls.awaited_since) = (false, 0, None);
         if let Some(ahead) = other.pulls.ahead.checked_sub(1) {
             (other.pulls.ahead, other.pulls.sent) = (ahead, Some((need, pull.after(&answer))));
         }

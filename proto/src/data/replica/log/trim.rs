@@ -278,6 +278,12 @@ impl Replicated {
         self.disk.summary.gone.max(self.disk.files.oldest() - 1)
     }
 
+    /// The same, or a later one of its oldest files, if those are lost and no patch has that.
+    pub fn lacking(&self) -> u64 {
+        let lost = self.disk.files.lost().filter(|_| !planted!(StandInCounts));
+        lost.and_then(|lost| self.beside.last_unpatched(lost)).unwrap_or(0).max(self.gone())
+    }
+
     /// The copy is opened. It notes only afterwards which files it has removed: so if it had a reason to remove more, its marks do not say
     /// whether it did. Nor do damaged ones.
     pub(super) fn miss_lost_files(&mut self, kept: &Kept) {
@@ -329,7 +335,9 @@ impl Replicated {
 
     fn lacks_snapshot(&self) -> bool {
         let (snapshots, gone) = (&self.trimming.snapshots, self.gone());
+        let lost = Some(self.lacking()).filter(|lost| *lost > gone);
         snapshots.lacks(gone)
+            || lost.is_some_and(|it| snapshots.may_lack(it) || snapshots.is_outdone(self.disk.visible_at(it)))
             || snapshots.lacks(self.mending.lost)
             || snapshots.may_lack(self.disk.hole) && !planted!(HoleForgotten)
             || snapshots.is_outdone(snapshots.gap())
