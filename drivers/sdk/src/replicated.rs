@@ -783,7 +783,7 @@ impl ReplicatedLog {
     async fn check_archives(&self) -> Result<(), LogError> {
         // One that is not heard may be just connecting. None has more than a copy that lacks nothing, but without a vote it may be this one
         // that has most.
-        let (me, lacks_any) = (self.mesh.id(), self.group.gone() > 0);
+        let (me, lacks_any) = (self.mesh.id(), self.group.lacking() > 0);
         let knows = |now: &Status| {
             let votes = now.voters().any(|voter| voter == me);
             now.members.iter().all(|it| it.is_heard || !lacks_any && (votes || !it.votes))

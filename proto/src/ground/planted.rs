@@ -329,6 +329,8 @@ bugs! {
     StandInCounts: "a copy that knows of lost files counts as whole, for `members` and for a recovery",
     SweptEarly: "a copy without records removes its snapshots as it meets a reader that was long away, and no leader",
     StandInUnhides: "a file that is put back beside a stand-in shows records that were replaced",
+    SweptLate: "a copy without records keeps its old snapshots, though it needs their room to begin anew",
+    WaitingIsWhole: "a recovery takes a state for whole that waits for the records of lost files",
     LevelLeft: "a recovery leaves a state behind whose snapshot ends with the records of its copy",
     SkippedUntold: "a caller without a copy is not told which records a snapshot lacks",
     NeverHealed: "a state stays without records though another member has one with them open",

@@ -147,7 +147,10 @@ enum News {
 
 /// Removes snapshots whose records are gone, but only once the copy has begun anew with a leader: if it does not open, they may be all that is left.
 async fn sweep(store: Store, group: Group, orphans: Vec<String>) {
-    let has_begun = |it: &Status| it.leader.is_some() || it.log.is_some() && net_proto::planted!(SweptEarly);
+    // A full one hears of no leader before it has room for its first commit.
+    let is_urgent =
+        |it: &Status| it.is_full && !net_proto::planted!(SweptLate) || net_proto::planted!(SweptEarly);
+    let has_begun = |it: &Status| it.leader.is_some() || it.log.is_some() && is_urgent(it);
     if group.until(has_begun).await.is_ok() {
         for file in orphans {
             store.remove(file).await;

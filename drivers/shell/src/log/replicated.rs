@@ -596,7 +596,7 @@ impl Log {
                 copy.found_snapshots(found(number, copy.lacking() + 1..end + 1, copy.promised()).await?);
                 if copy.gone() < copy.lacking() {
                     let (first, last) = (copy.gone() + 1, copy.lacking());
-                    tracing::warn!(log = %how.name, first, last, "a copy has lost its oldest files, and needs other members for their records: put them back, or remove its folder");
+                    tracing::warn!(log = %how.name, first, last, "a copy lacks its oldest files, and has not noted that it removed them: their records count as damaged until you put them back, or a reader there has fetched them from other members");
                 }
             }
             while let Some((ticket, op)) = copy.poll_store() {

@@ -4,8 +4,9 @@ use net_sdk::ReplicatedLogBuilder;
 use net_sdk::log::ReplicaFailure;
 
 use super::copies::is;
-use super::crew::{Crew, KEEP, Outcome, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
-use super::tally::{Kind, OLD};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::tally::{self, Kind, OLD};
+use crate::disk::Disk;
 use crate::plan::DiskFault;
 
 const UNCONFIRMED: &str = "never committed";
@@ -166,4 +167,71 @@ pub(super) fn relied_on(crew: &mut Crew) -> Outcome {
         it.to_string().contains("neither the records")
     })?;
     crew.open(&VOTERS)
+}
+
+/// The same, and the others are gone when its program opens the state. Or all have lost that file, and none has more than another.
+pub(super) fn awaited(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[2], OLD)?;
+    crew.kills(2);
+    crew.open(&[2])?;
+    crew.floods(2)?;
+    VOTERS.into_iter().try_for_each(|node| crew.latest(node).map(drop))?;
+    if crew.case([false, true]) {
+        VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+        VOTERS.into_iter().for_each(|node| crew.loses(node, &crew.files(node, RECORDS, "0")[0]));
+        crew.open(&VOTERS)?;
+        return crew.names(&[1, 2]);
+    }
+    crew.closes(1)?;
+    take(crew, &crew.files(1, RECORDS, "0")[..1]);
+    crew.open(&[1])?;
+    crew.world.run_for(WATCH)?;
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    let opening = crew.has_begun(1, tally::open(crew.log(1), OLD))?;
+    crew.world.run_for(3 * WATCH)?;
+    let log = crew.remote(1)?;
+    crew.fails(DESK, "refused: a recovery that costs a state", log.recover().into_future(), |it| {
+        it.to_string().contains("neither the records")
+    })?;
+    crew.open(&[2, 3])?;
+    let state = crew.succeeds("state: it opens", &opening)?;
+    crew.states.insert(1, state);
+    crew.agree(&[1], &[])
+}
+
+/// All keep everything, and the log has no state. `members` says that the old records would go with the others.
+pub(super) fn archive(crew: &mut Crew) -> Outcome {
+    // Only so that its files are small.
+    crew.found(8 * KEEP)?;
+    crew.floods(2)?;
+    crew.latest(1)?;
+    VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
+    take(crew, &crew.files(1, RECORDS, "0")[..1]);
+    crew.keep = ALL;
+    crew.open(&VOTERS)?;
+    let asked = crew.case([1, 2]);
+    let (log, id) = (crew.log(asked), crew.id(1));
+    let call = async move { log.members([id]).await };
+    crew.fails(asked, "asked: old records are missed", call, |it| it.to_string().contains("old records"))?;
+    crew.finds(1, 1)?;
+    crew.has_all(1)?;
+    crew.names(&[1])
+}
+
+/// Its records are gone, and the room that they have left is taken. The others are well, and the snapshot is of no use any more.
+pub(super) fn no_room(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[2], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.kills(1);
+    take(crew, &crew.files(1, RECORDS, "0"));
+    let disks = [RECORDS, SNAPSHOTS].map(|which| crew.folder(1, which));
+    // As if the state had been much larger.
+    crew.snapshots(1).iter().for_each(|file| disks[1].put(file, &vec![0; 16 * KEEP as usize]));
+    let sizes = disks.iter().flat_map(|disk| disk.names().into_iter().filter_map(|it| disk.content(&it)));
+    Disk::share(&disks.each_ref(), sizes.map(|it| it.len() as u64).sum());
+    crew.open(&[1])?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
 }

@@ -512,6 +512,9 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("the only voter starts without records beside an old reader", backups::beside_reader),
     ("a file is put back whose last records were replaced", backups::replaced),
     ("a copy that has lost its oldest file is to be the only one", backups::relied_on),
+    ("a state waits for the records of a lost file", backups::awaited),
+    ("an archive that has lost its oldest file is to be the only voter", backups::archive),
+    ("a copy without records needs the room of its old snapshot", backups::no_room),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -234,7 +234,9 @@ impl Keeper {
             // A recovery closes the names of events, which have no snapshots of their own.
             let stays_open = self.shelf.is_open(name) && !Image::is_fold(name);
             let waits = self.shelf.programs().is_short(name) || self.loads.iter().any(|it| it.name == *name);
-            let mut is_computed = stays_open && !waits;
+            // It may be waiting for the records of lost files, too.
+            let may_wait = self.group.gone() < gone && !net_proto::planted!(WaitingIsWhole);
+            let mut is_computed = stays_open && !waits && !may_wait;
             if !is_computed && saved.needs(gone) {
                 let (folder, log) = &self.files;
                 // What was ahead has been set aside when the copy was opened.

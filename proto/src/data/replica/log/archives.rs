@@ -34,7 +34,11 @@ impl Replicated {
         let (missed, gap) = (self.last_missed(), self.trimming.snapshots.gap());
         // It has not come as far as others have trimmed, so it may have to leave out the next ones.
         let so_far = Some(missed + 1..self.last() + 1).filter(|it| missed < gap && !it.is_empty());
-        let ranges = || self.disk.earlier().chain(so_far.clone()).chain(Some(gap + 1..VARINT_MAX));
+        let first = self.disk.visible_at(self.last_lost()) + 1;
+        let ranges = || {
+            let all = self.disk.earlier().chain(so_far.clone()).chain(Some(gap + 1..VARINT_MAX));
+            all.map(|it| it.start.max(first)..it.end).filter(|it| !it.is_empty())
+        };
         if !ranges().eq(self.extent.0.iter().cloned()) {
             self.extent = Extent(ranges().collect());
             Vec::from_iter(self.others.keys().copied()).into_iter().for_each(|node| self.say_extent(node));

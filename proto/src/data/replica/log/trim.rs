@@ -280,8 +280,13 @@ impl Replicated {
 
     /// The same, or a later one of its oldest files, if those are lost and no patch has that.
     pub fn lacking(&self) -> u64 {
+        self.last_lost().max(self.gone())
+    }
+
+    /// The last such one, also before a gap; or 0.
+    pub(super) fn last_lost(&self) -> u64 {
         let lost = self.disk.files.lost().filter(|_| !planted!(StandInCounts));
-        lost.and_then(|lost| self.beside.last_unpatched(lost)).unwrap_or(0).max(self.gone())
+        lost.and_then(|lost| self.beside.last_unpatched(lost)).unwrap_or(0)
     }
 
     /// The copy is opened. It notes only afterwards which files it has removed: so if it had a reason to remove more, its marks do not say
@@ -622,11 +627,11 @@ impl Replicated {
     fn say_what_it_holds(&mut self) {
         let Trimming { snapshots, room, said, open, listed, voters, question, .. } = &self.trimming;
         let Some(own) = snapshots.own() else { return };
-        let lacks = self.lacks_snapshot();
+        let (lacks, gap) =
+            (self.lacks_snapshot(), snapshots.gap().max(self.disk.visible_at(self.last_lost())));
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
             // Who has not said what it holds may have the snapshot, or have trimmed beyond the records here.
             let lacks = lacks || !snapshots.has_heard(node) && own.iter().any(|it| !it.note.is_forgotten());
-            let gap = snapshots.gap();
             if core::mem::replace(&mut other.told_lacks, (lacks, gap)) != (lacks, gap) {
                 let message = Message::Lacks(lacks, gap).bytes().into();
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });
