@@ -594,9 +594,8 @@ impl Log {
         let number = loop {
             if let Some((number, end)) = copy.found() {
                 copy.found_snapshots(found(number, copy.lacking() + 1..end + 1, copy.promised()).await?);
-                if copy.gone() < copy.lacking() {
-                    let (first, last) = (copy.gone() + 1, copy.lacking());
-                    tracing::warn!(log = %how.name, first, last, "a copy lacks its oldest files, and has not noted that it removed them: their records count as damaged until you put them back, or a reader there has fetched them from other members");
+                if let through @ 1.. = copy.last_lost() {
+                    tracing::warn!(log = %how.name, through, "a copy lacks its oldest files, and has not noted that it removed them: their records count as damaged until you put them back, or a reader there has fetched them from other members");
                 }
             }
             while let Some((ticket, op)) = copy.poll_store() {

@@ -190,7 +190,20 @@ pub(super) fn before_gap(crew: &mut Crew) -> Outcome {
     }
     loses_oldest(crew, 2);
     crew.open(&[1, 2])?;
+    crew.finds(2, 1)?;
+    for position in Vec::from_iter(crew.records.range(..missed).map(|(at, _)| *at)) {
+        let is_there = crew.finds(2, position)?;
+        crew.holds("kept: an archive has its records from before a gap", is_there)?;
+    }
+    // It has what no other voter does, once the first archive has gone.
+    crew.kills(1);
+    crew.wipes(1);
+    crew.open(&[1])?;
+    let (log, voters) = (crew.log(1), [1, 3].map(|node| crew.id(node)));
     let first = crew.records.keys().next().copied().unwrap_or(0);
+    crew.fails(1, "asked: old records are missed", async move { log.members(voters).await }, |it| {
+        it.to_string().contains("old records")
+    })?;
     let is_there = crew.finds(2, first)?;
     crew.holds("kept: an archive has its first record", is_there)
 }

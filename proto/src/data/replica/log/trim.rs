@@ -283,10 +283,12 @@ impl Replicated {
         self.last_lost().max(self.gone())
     }
 
-    /// The last such one, also before a gap; or 0.
-    pub(super) fn last_lost(&self) -> u64 {
-        let lost = self.disk.files.lost().filter(|_| !planted!(StandInCounts));
-        lost.and_then(|lost| self.beside.last_unpatched(lost)).unwrap_or(0)
+    /// The last such one, also before a gap; or 0. Nobody reads within one.
+    pub fn last_lost(&self) -> u64 {
+        let Some(lost) = self.disk.files.lost().filter(|_| !planted!(StandInCounts)) else { return 0 };
+        let had = self.disk.earlier().chain(Some(self.gone() + 1..lost.end));
+        let had = had.map(|it| it.start..it.end.min(lost.end));
+        had.filter_map(|it| self.beside.last_unpatched(it)).max().unwrap_or(0)
     }
 
     /// The copy is opened. It notes only afterwards which files it has removed: so if it had a reason to remove more, its marks do not say
