@@ -763,7 +763,7 @@ mod tests {
             let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
             plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
             plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-            plane.handle(now, In::Opened(peer, lane, b"\x0eorders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0forders"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             plane.handle(now, In::Msg(peer, lane, 0, b"\0one"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Came(Bytes::from_static(b"one"))]);
@@ -787,7 +787,7 @@ mod tests {
         plane.handle(now, In::Up(peer, to, Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
         for (link, lane) in [(1, lanes[0]), (2, lanes[1])] {
-            plane.handle(now, In::Opened(peer, lane, b"\x0eorders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0forders"));
             assert_eq!(heard(&mut plane, &mut here).pop(), Some(Link::Up(link)));
             let message = alloc::vec![10; 1 << 20].into();
             plane.command(now, Command::Send { seat: 1, to, link, message });
@@ -835,11 +835,11 @@ mod tests {
         let [first, second] = [0, 1].map(|number| forge::lane(number, 0, KIND));
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, first, b"\x0eorders"));
+        plane.handle(now, In::Opened(peer, first, b"\x0forders"));
         plane.drain(&mut here);
         (0..5).for_each(|_| plane.handle(now, In::Msg(peer, first, 0, &alloc::vec![0; 1_000_000])));
         let weight = heard(&mut plane, &mut here).iter().map(Link::weight).sum();
-        plane.handle(now, In::Opened(peer, second, b"\x0eorders"));
+        plane.handle(now, In::Opened(peer, second, b"\x0forders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
         plane.command(now, Command::Taken { seat: 1, weight });
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(2)]);
@@ -854,7 +854,7 @@ mod tests {
         plane.command(now, Command::Want { seat: 1, nodes: [node].into() });
         for (number, works, factor) in [(0, false, 1), (1, false, 2), (2, false, 4), (3, true, 1)] {
             let lane = forge::lane(number, 0, KIND);
-            plane.handle(now, In::Opened(peer, lane, b"\x0eorders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x0forders"));
             if works {
                 assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             }
@@ -870,7 +870,7 @@ mod tests {
         let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x0eorders"));
+        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x0forders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
         plane.handle(now, In::Silent(peer));
         assert_eq!((heard(&mut plane, &mut here), here.complaints), ([Link::Silent].into(), 1));
