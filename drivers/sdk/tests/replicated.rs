@@ -12,6 +12,7 @@ on_every_runtime! {
     a_database_goes_on_without_its_leader_who_then_catches_up
     a_new_member_gets_a_database_whose_first_records_are_gone
     what_cannot_be_opened_says_why
+    no_empty_log_is_founded_beside_snapshots_and_their_records_can_be_put_back
 }
 
 async fn node(dir: &Path, n: u8, invite: Option<&Invite>) -> Result<Mesh> {
@@ -112,6 +113,31 @@ async fn what_cannot_be_opened_says_why(on: &str) -> Result<()> {
     std::fs::rename(dir.join("0/net-logs"), dir.join("1/net-logs")).unwrap();
     assert!(why(other.log("orders").open().await).contains("of another node"));
     soon("shutdown", other.shutdown()).await;
+    std::fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}
+
+async fn no_empty_log_is_founded_beside_snapshots_and_their_records_can_be_put_back(on: &str) -> Result<()> {
+    let dir = fresh(&format!("replicated-put-back-{on}"));
+    let (mesh, folder) = (node(&dir, 0, None).await?, dir.join("0/net-logs/tasks"));
+    let open = || soon("open", mesh.log("tasks").replicas(1).open());
+    let log = open().await?;
+    let db = NetDb::on(&log).await?;
+    soon("a task", db.tasks().create("pay the rent")).await?;
+    soon("close", db.close()).await;
+
+    let paths = std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path());
+    let files = paths.filter(|path| path.is_file());
+    let backup = Vec::from_iter(files.map(|path| (std::fs::read(&path).unwrap(), path)));
+    backup.iter().for_each(|(_, path)| std::fs::remove_file(path).unwrap());
+    assert!(open().await.expect_err("refused").to_string().contains("has lost all its records"));
+
+    backup.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    let log = open().await?;
+    let db = NetDb::on(&log).await?;
+    assert_eq!(soon("the tasks", db.tasks().read()).await?.open().count(), 1);
+    soon("close", db.close()).await;
+    soon("shutdown", mesh.shutdown()).await;
     std::fs::remove_dir_all(&dir).unwrap();
     Ok(())
 }
