@@ -73,6 +73,8 @@ pub(super) struct Beside {
     pub reached: (u32, u64),
     /// There is a note. No crash takes that back.
     pub has_note: bool,
+    /// One was found, of these files or of others that were here.
+    pub had_note: bool,
     /// The note that was found speaks of a commit, of these files or of others that were here.
     pub had_commits: bool,
     /// Whether the folder had snapshots when the copy was opened; `None`: it has not been told yet.
@@ -138,7 +140,7 @@ impl Beside {
             }
             What::Reached(is_there) => {
                 if let Some((log, reached)) = note_in(&bytes) {
-                    self.had_commits = reached > (0, 0);
+                    (self.had_note, self.had_commits) = (true, reached > (0, 0));
                     if log == self.log {
                         (self.reached, self.has_note) = (reached, true);
                     }

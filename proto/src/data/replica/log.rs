@@ -560,8 +560,8 @@ impl Replicated {
         let has_files = self.disk.files.log() != self.random.max(1);
         let is_begun = if planted!(FirstFileKept) { self.disk.files.next() > 1 } else { has_files };
         let found = self.disk.opened().or_else(|Unsound| self.begin_to_rebuild().map(Some))?;
-        // It may have the note of earlier files until its first commit is durable.
-        let was_joining = self.beside.had_commits && self.disk.files.reached() == (0, 0);
+        // It may have the note of earlier files until its first commit is durable; after a loss of power even their very first one.
+        let was_joining = self.beside.had_note && self.disk.files.reached() == (0, 0);
         match (found, &self.opening) {
             // Only a copy has a note, and no commit is left of it. It may join another log now, so its snapshots must not fit the next files.
             (None, Opening::Join(_)) if is_begun && (self.beside.has_note || was_joining) => {

@@ -1,10 +1,11 @@
 //! Files of a copy are missing at a start, and are put back. That start must not have cost it anything.
 
+use net_proto::replica::REACHED;
 use net_sdk::ReplicatedLogBuilder;
 use net_sdk::log::ReplicaFailure;
 
 use super::copies::is;
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, Kind, OLD};
 use crate::disk::Disk;
 use crate::plan::DiskFault;
@@ -234,4 +235,19 @@ pub(super) fn no_room(crew: &mut Crew) -> Outcome {
     crew.open(&[1])?;
     crew.compute(&[1], OLD)?;
     crew.agree(&[1], &[])
+}
+
+/// The power has failed as a copy without records began anew: its file is empty, and its note is the very first one of the earlier files.
+pub(super) fn old_note(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let opening = crew.begin_to_open(&[SPARE], &|log| log)?;
+    crew.cuts(SPARE, true);
+    crew.wait("opened: not while it is cut off", WATCH, &opening)?;
+    crew.kills(SPARE);
+    crew.cuts(SPARE, false);
+    crew.holds("files: a new copy has a note", crew.files(SPARE, RECORDS, REACHED).len() == 1)?;
+    crew.folder(SPARE, RECORDS).put("00000001-0000000000000001-00000000000000aa", &[]);
+    crew.open(&[SPARE])?;
+    crew.has_all(SPARE)
 }

@@ -515,6 +515,7 @@ const ALL: &[(&str, &str, Drill, bool)] = drills![
     ("a state waits for the records of a lost file", backups::awaited),
     ("an archive that has lost its oldest file is to be the only voter", backups::archive),
     ("a copy without records needs the room of its old snapshot", backups::no_room),
+    ("the first file of a copy is empty, and its note is of earlier ones", backups::old_note),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
