@@ -48,13 +48,18 @@ pub(super) fn oldest(crew: &mut Crew) -> Outcome {
     crew.agree(&[1], &[])
 }
 
-/// All with records. Or the note, too: then only the snapshots show that there was a copy.
-pub(super) fn all(crew: &mut Crew) -> Outcome {
+/// The only voter has trimmed behind the snapshot of a state, and is closed.
+fn trim_alone(crew: &mut Crew) -> Outcome {
     crew.keep = KEEP;
     crew.open_as(&[1], &alone)?;
     crew.compute(&[1], OLD)?;
     crew.trim(&[1])?;
-    crew.closes(1)?;
+    crew.closes(1)
+}
+
+/// All with records. Or the note, too: then only the snapshots show that there was a copy.
+pub(super) fn all(crew: &mut Crew) -> Outcome {
+    trim_alone(crew)?;
     let prefix = crew.case(["0", ""]);
     let backup = take(crew, &crew.files(1, RECORDS, prefix));
     let log = alone(crew.builder(1)?);
@@ -69,11 +74,7 @@ pub(super) fn all(crew: &mut Crew) -> Outcome {
 
 /// The same, and only the state's own snapshot is left; or the others cannot be listed at first.
 pub(super) fn hidden(crew: &mut Crew) -> Outcome {
-    crew.keep = KEEP;
-    crew.open_as(&[1], &alone)?;
-    crew.compute(&[1], OLD)?;
-    crew.trim(&[1])?;
-    crew.closes(1)?;
+    trim_alone(crew)?;
     let gone = crew.case([SNAPSHOTS, STATE]);
     [RECORDS, gone].into_iter().for_each(|which| crew.removes(1, which, ""));
     crew.folder(1, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
@@ -143,13 +144,18 @@ pub(super) fn replaced(crew: &mut Crew) -> Outcome {
     crew.records.clone().into_keys().try_for_each(|position| crew.finds(1, position).map(drop))
 }
 
-/// Nothing is put back. The copy knows what it lacks, and so is not to be the only one: neither by `members`, nor by a recovery.
-pub(super) fn relied_on(crew: &mut Crew) -> Outcome {
+/// All voters have more than their `keep`, for a state that has no snapshot and is not open.
+fn keep_for_state(crew: &mut Crew) -> Outcome {
     crew.found(KEEP)?;
     crew.compute(&[2], OLD)?;
     crew.kills(2);
     crew.open(&[2])?;
-    crew.floods(2)?;
+    crew.floods(2)
+}
+
+/// Nothing is put back. The copy knows what it lacks, and so is not to be the only one: neither by `members`, nor by a recovery.
+pub(super) fn relied_on(crew: &mut Crew) -> Outcome {
+    keep_for_state(crew)?;
     crew.closes(1)?;
     take(crew, &crew.files(1, RECORDS, "0")[..1]);
     crew.open(&[1])?;
@@ -172,11 +178,7 @@ pub(super) fn relied_on(crew: &mut Crew) -> Outcome {
 
 /// The same, and the others are gone when its program opens the state. Or all have lost that file, and none has more than another.
 pub(super) fn awaited(crew: &mut Crew) -> Outcome {
-    crew.found(KEEP)?;
-    crew.compute(&[2], OLD)?;
-    crew.kills(2);
-    crew.open(&[2])?;
-    crew.floods(2)?;
+    keep_for_state(crew)?;
     VOTERS.into_iter().try_for_each(|node| crew.latest(node).map(drop))?;
     if crew.case([false, true]) {
         VOTERS.into_iter().try_for_each(|node| crew.closes(node))?;
