@@ -76,9 +76,9 @@ const FETCH: (usize, u64) = (16_384, 1 << 20);
 const TURN: usize = 512;
 /// How long one question to an engine may wait for events.
 const LONG_POLL: Duration = Duration::from_secs(5);
-/// An error of a question that may wait is held back so long. Readers ask again at once; while something is wrong
-/// they must not do so without end.
-const CALM: Duration = Duration::from_millis(100);
+/// An error of a question that may wait is held back for a quarter of the time for which all have failed, within these limits. Readers
+/// ask again at once, and many of them would keep an engine busy that is coming back.
+const CALM: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 /// Behind the end of its bus a reader asks an engine that fails for so long for what it still had.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A shard that an engine refuses to read is left out so long, so that the others go on.
@@ -565,7 +565,8 @@ impl Reader {
         }
         let (limit, cursor, runtime) = (self.page, self.cursor.clone(), self.bus.runtime().clone());
         let finds_ends = last && self.ends.is_none() && self.fails.is_none();
-        let idle = runtime.clone();
+        let failing = self.fails.filter(|_| !last).map_or(Duration::ZERO, |since| now.since(since));
+        let (idle, pause) = (runtime.clone(), (failing / 4).clamp(CALM.0, CALM.1).min(wait));
         let fetch = async move {
             let mut found = if looks { adapter.shards().await? } else { Vec::new() };
             found.sort_unstable();
@@ -603,7 +604,7 @@ impl Reader {
                 Err(error) => *error != AdapterError::Shutdown,
             };
             if fails {
-                sleep_until(&*runtime, runtime.now() + wait.min(CALM)).await;
+                sleep_until(&*runtime, runtime.now() + pause).await;
             }
             fetched
         })
