@@ -14,9 +14,9 @@ use super::{check_folder, check_name, files_of};
 use crate::bell::lock;
 use crate::pool::POOL;
 
-/// While more files than this are opened, handles of those that rest are closed. A process may have 1,024 as a rule, and an
-/// outbox has a file for each life that could not send.
-const HANDLES: usize = 8;
+/// Once so many files are opened, handles of those that rest are closed. A process may have 1,024 as a rule: a node can have hundreds of
+/// logs, and an outbox has a file for each life that could not send.
+const HANDLES: usize = 4;
 /// Most operations under way, each on a thread: so many files are synced at a time.
 const THREADS: usize = 4;
 /// Operations that are looked through for one that need not wait.
@@ -317,6 +317,16 @@ fn write_at(mut file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
     io::Write::write_all(&mut file, data)
 }
 
+#[cfg(unix)]
+fn has_no_name(file: io::Result<fs::Metadata>) -> bool {
+    file.is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) == 0)
+}
+
+#[cfg(not(unix))]
+fn has_no_name(_: io::Result<fs::Metadata>) -> bool {
+    false
+}
+
 /// The free room of the device that has a folder, in bytes.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn space(dir: &Path) -> io::Result<u64> {
@@ -362,9 +372,14 @@ fn run(files: &Mutex<Files>, op: &StoreOp) -> StoreResult {
         StoreOp::Sync { file } => {
             let handle = lock(files).file(file)?;
             // The content, and the length if that changed; not the times, which would cost a journal's commit.
-            let synced = handle.sync_data();
+            let (synced, is_nameless) = (handle.sync_data(), has_no_name(handle.metadata()));
             let mut files = lock(files);
             synced.map_err(|why| files.spoilt(&[file.as_str()], why))?;
+            // It takes writes and syncs as before, and is gone with its handle. But some file systems count no names at all.
+            if is_nameless && !has_no_name(fs::metadata(files.dir.join(file))) {
+                tracing::error!(folder = %files.dir.display(), file, "a file was removed or replaced while it was written");
+                return Err(StoreError::NotFound);
+            }
             files.open.get_mut(file).into_iter().for_each(|opened| opened.unsynced = false);
             Ok(Stored::Done)
         }
@@ -622,6 +637,33 @@ mod tests {
         assert_eq!(files.file("f").err(), Some(StoreError::NotFound), "it can be opened again");
         assert_eq!(files.spoilt(&["f"], io::ErrorKind::Other.into()), StoreError::Io);
         assert_eq!(files.file("f").err(), Some(StoreError::Poisoned));
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_file_that_somebody_else_has_removed_or_replaced_is_not_called_durable() {
+        let dir = std::env::temp_dir().join(format!("net-shell-removed-{}", std::process::id()));
+        make_dir(&dir).unwrap();
+        let (files, sync) = (Mutex::new(Files::new(&dir)), StoreOp::Sync { file: "f".into() });
+        lock(&files).open("f", false).unwrap();
+        assert_eq!(run(&files, &sync), Ok(Stored::Done));
+        fs::remove_file(dir.join("f")).unwrap();
+        assert_eq!(run(&files, &sync), Err(StoreError::NotFound));
+        fs::write(dir.join("f"), "from a backup").unwrap();
+        assert_eq!(run(&files, &sync), Err(StoreError::NotFound));
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn few_handles_stay_open_however_many_files_there_are() {
+        let dir = std::env::temp_dir().join(format!("net-shell-handles-{}", std::process::id()));
+        make_dir(&dir).unwrap();
+        let mut files = Files::new(&dir);
+        for name in 0..20 {
+            files.open(&name.to_string(), false).unwrap();
+            assert!(files.open.values().filter(|it| it.handle.is_some()).count() <= 4);
+        }
+        fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
