@@ -34,10 +34,31 @@ pub struct Cli {
     /// Configuration file; without it net/config.toml where the platform keeps configuration
     #[arg(long, global = true, env = "NET_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// What the node logs on the standard error [default: warn for commands that serve others, else off]
+    #[arg(long, global = true, env = "NET_LOG_LEVEL", value_name = "LEVEL")]
+    log_level: Option<LogLevel>,
     #[command(flatten)]
     pub watch: Watch,
     #[command(subcommand)]
     pub command: Option<Command>,
+}
+
+impl Cli {
+    /// Other commands end soon, and say themselves what went wrong.
+    pub fn log_level(&self) -> LogLevel {
+        let serves =
+            matches!(self.command, Some(Command::Node(_) | Command::Serve(_) | Command::Bus(Bus::Keep(_))));
+        self.log_level.unwrap_or(if serves { LogLevel::Warn } else { LogLevel::Off })
+    }
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum LogLevel {
+    Off,
+    Error,
+    Warn,
+    Info,
+    Debug,
 }
 
 /// What a node writes about itself. `%t` in a name becomes the time in seconds, `%p` the process.

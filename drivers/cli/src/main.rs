@@ -18,6 +18,7 @@ mod failure;
 mod held;
 mod id;
 mod invite;
+mod journal;
 mod log;
 mod member;
 mod nodes;
@@ -39,6 +40,7 @@ use std::process::ExitCode;
 use args::{Cli, Command};
 use clap::{CommandFactory, Parser};
 use failure::{Failure, Result};
+use journal::Journal;
 use output::Output;
 
 fn main() -> ExitCode {
@@ -47,6 +49,9 @@ fn main() -> ExitCode {
     if let Err(error) = end::listen() {
         output.note(format!("cannot listen for signals: {error}; they end the program at once"));
     }
+    #[cfg(unix)]
+    allow_open_files();
+    let journal = Journal::begin(cli.log_level(), output);
     let ended = match cli.command {
         // They choose a runtime themselves.
         Some(Command::Bench(args)) => bench::run(args, &cli.watch, output),
@@ -56,11 +61,27 @@ fn main() -> ExitCode {
         Some(Command::Replay(args)) => replay::run(&args, output),
         command => on_tokio(command, cli.config, cli.watch, output),
     };
+    journal.into_iter().for_each(Journal::end);
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output.fail(&failure);
             ExitCode::from(failure.code as u8)
+        }
+    }
+}
+
+/// Programs start with a limit of 256 or 1,024 open files, and may raise it. Each log has some open, and a transfer each file that is
+/// unfinished: it begins at once with hundreds if parts of them are here.
+#[cfg(unix)]
+fn allow_open_files() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    // macOS names no maximum, and may refuse more than 10,240.
+    for most in [limit.maximum.unwrap_or(1 << 20), 10_240] {
+        let is_enough = limit.current.is_none_or(|current| current >= most);
+        if is_enough || setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..limit }).is_ok() {
+            return;
         }
     }
 }

@@ -44,8 +44,6 @@ pub async fn run(args: args::Recv, config: &Config, output: Output) -> Result<()
         }
         None => None,
     };
-    #[cfg(unix)]
-    allow_open_files();
     let dir = state::of(&args.state, config)?;
     let says = args.name.iter().fold(caps(), |says, name| name.say(says));
     let mesh = state::listen(args.state.builder(), says, &args.listen, config, &dir, output).await?;
@@ -94,21 +92,6 @@ pub async fn run(args: args::Recv, config: &Config, output: Output) -> Result<()
     serving.drain(GOODBYE).await;
     mesh.shutdown_within(GOODBYE).await;
     result
-}
-
-/// Each unfinished file is open, and a transfer begins at once with hundreds if parts of them are here. Programs start with a limit of 256
-/// or 1,024 open files, and may raise it.
-#[cfg(unix)]
-fn allow_open_files() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    // macOS names no maximum, and may refuse more than 10,240.
-    for most in [limit.maximum.unwrap_or(1 << 20), 10_240] {
-        let is_enough = limit.current.is_none_or(|current| current >= most);
-        if is_enough || setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..limit }).is_ok() {
-            return;
-        }
-    }
 }
 
 /// How a transfer ended.

@@ -20,6 +20,7 @@ pub fn net(args: &[&str]) -> Command {
         "NET_QLOG",
         "NET_EXPORT_KEYS",
         "NET_CONFIG",
+        "NET_LOG_LEVEL",
         "XDG_DATA_HOME",
     ] {
         command.env_remove(name);
@@ -88,9 +89,14 @@ impl Running {
     }
 
     /// The same of a command with more than arguments.
-    pub fn of(mut command: Command) -> Self {
+    pub fn of(command: Command) -> Self {
         // Nobody would read the pipe.
-        command.arg("--json").stdout(Stdio::piped()).stderr(Stdio::null());
+        Self::logging(command, Stdio::null())
+    }
+
+    /// The same with a place for its standard error.
+    pub fn logging(mut command: Command, errors: impl Into<Stdio>) -> Self {
+        command.arg("--json").stdout(Stdio::piped()).stderr(errors);
         let mut child = command.spawn().expect("the program starts");
         let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         Self { child, lines }

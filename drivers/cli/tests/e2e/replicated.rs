@@ -5,7 +5,7 @@ use net_proto::fold::Snapshot;
 use net_tests::lab::until;
 use serde_json::{Value, json};
 
-use crate::common::{Running, fed, run, told};
+use crate::common::{Running, fed, net, run, told};
 
 #[test]
 fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
@@ -206,6 +206,49 @@ fn oldest_file(folder: &str) -> String {
 fn has_all(status: &Value, name: &str) -> bool {
     let mut members = status["members"].as_array().into_iter().flatten();
     members.any(|it| it["name"] == name && it["lag_records"] == 0)
+}
+
+#[test]
+fn a_node_shows_the_warnings_of_its_logs() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    let (two, _) = site.keeper("two", &["--join", &invite]);
+    two.kill();
+    std::fs::remove_file(site.path("two/net-logs/orders/reached")).expect("it is there");
+    let (dir, config, errors) = (site.path("two"), site.path("keeps"), site.path("errors"));
+    let node = net(&["node", "--dir", &dir, "--bind", "127.0.0.1:0", "--config", &config, "--join", &invite]);
+    let two = Running::logging(node, std::fs::File::create(&errors).expect("a file"));
+    until("it warns that it goes on as a new copy", || {
+        let text = std::fs::read_to_string(&errors).expect("a file");
+        let mut lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines.find(|line| line["level"] == "WARN" && line["message"].to_string().contains("a new one"))
+    });
+    drop((one, two));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_node_keeps_more_logs_than_it_may_have_open_files_at_its_start() {
+    let site = Site::new();
+    let logs = (0..30).map(|number| format!("[[log]]\nname = \"log-{number}\"\nreplicas = 1\n"));
+    let (dir, config) = (site.path("one"), site.path("many"));
+    std::fs::write(&config, String::from_iter(logs)).expect("a file");
+    let few = ["sh", "-c", "ulimit -Sn 48 && exec \"$0\" \"$@\""];
+    let mut node =
+        Running::inside(&few, &["node", "--dir", &dir, "--bind", "127.0.0.1:0", "--config", &config]);
+    (0..30).for_each(|_| _ = node.event("keeps"));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_node_whose_folder_is_removed_confirms_nothing_more_and_ends() {
+    let site = Site::new();
+    let (mut one, invite) = site.keeper("one", &[]);
+    site.log(&invite, &["append", "orders"], "a\n", 0);
+    std::fs::remove_dir_all(site.path("one/net-logs/orders")).expect("it is there");
+    let done = fed(&["log", "append", "orders", "--to", &invite, "--dir", &site.path("desk")], b"b\n");
+    assert!(!done.status.success(), "{done:?}");
+    assert_eq!(one.ended(), Some(1));
 }
 
 #[test]

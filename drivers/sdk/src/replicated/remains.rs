@@ -14,6 +14,8 @@ use crate::{fold, rt};
 
 /// After so long a folder is listed again that could not be.
 const AGAIN: Duration = Duration::from_secs(1);
+/// After each so many attempts it warns, from the second one on.
+const WARNS: u64 = 60;
 
 /// The folders for snapshots within that of a copy. `None`: the disk does not say.
 fn folders(runtime: &dyn Runtime, copy: &Path) -> Option<Vec<String>> {
@@ -47,11 +49,13 @@ async fn exist(runtime: &dyn Runtime, copy: &Path) -> Option<bool> {
 /// Tells the copy, unless that has joined a log or has ended by then.
 pub(super) async fn look(runtime: Arc<dyn Runtime>, copy: PathBuf, group: Group) {
     let found = async {
-        loop {
+        for attempt in 0u64.. {
             if let Some(exist) = exist(&*runtime, &copy).await {
                 return group.found_remains(exist);
             }
-            tracing::debug!(folder = %copy.display(), "no log is founded while the snapshots here cannot be listed");
+            if attempt % WARNS == 1 {
+                tracing::warn!(folder = %copy.display(), "no log is founded while the snapshots here cannot be listed");
+            }
             rt::sleep(AGAIN).await;
         }
     };
