@@ -205,6 +205,19 @@ fn receipts_and_readers_end_when_their_log_is_closed_on_a_disk_that_hangs() {
 }
 
 #[test]
+fn a_node_is_shut_down_though_the_disk_of_its_log_hangs() {
+    let mut all = three(4, u64::MAX);
+    all.world.disk(2, LOG).worsen(0, &DiskFault::Slow(secs(3_600)));
+    write(&mut all, 0, 1);
+    let (mesh, since) = (all.node(2), all.world.now());
+    all.on(2, async move { mesh.shutdown_within(secs(1)).await });
+    assert!(
+        (secs(5)..secs(7)).contains(&(all.world.now() - since)),
+        "it waits for the disk, but not for ever"
+    );
+}
+
+#[test]
 fn a_copy_that_has_failed_or_is_closed_says_so() {
     let mut all = three(3, u64::MAX);
     all.world.disk(2, LOG).worsen(0, &DiskFault::Errors(1_000_000));

@@ -48,6 +48,8 @@ use crate::{Error, IntoTicket, MeshBuilder, Peer, Result, Served, Stream, places
 const ELSEWHERE: Duration = Duration::from_secs(1);
 /// How long [`Mesh::shutdown`] waits for durable daemons and for acknowledgements.
 const DRAIN: Duration = Duration::from_secs(10);
+/// So long a node that has ended waits for its disk.
+const DISKS: Duration = Duration::from_secs(5);
 
 pub(crate) struct Inner {
     pub(crate) hub: Arc<Hub>,
@@ -508,7 +510,7 @@ impl Mesh {
 
     /// Sends what was admitted, waits at most `limit` for the acknowledgements, says goodbye to all
     /// peers and ends. From the call on, nothing is admitted, opened or accepted; afterwards sockets and
-    /// directory are free.
+    /// directory are free. For its logs and kept events it then waits up to 5 s more: if the disk hangs, it returns with a warning, and those stay in use.
     ///
     /// If [durable daemons](crate::daemon::Spawning::durable) run here, all that begins when they have ended, and their time counts toward
     /// `limit`. They deal with what they were told, and note which events still wait for them, so that they get those at the next start, or
@@ -531,11 +533,19 @@ impl Mesh {
         }
         let drained = wait.recv().await.unwrap_or_default();
         self.inner.daemons.close();
-        self.inner.hosts.close().await;
-        // They end with the driver.
-        let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for log in logs {
-            log.ended().await;
+        let files_are_free = async {
+            self.inner.hosts.close().await;
+            // They end with the driver.
+            let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            for log in logs {
+                log.ended().await;
+            }
+        };
+        let runtime = self.rt();
+        if rt::first(files_are_free, rt::sleep_until(&*runtime, runtime.now() + DISKS)).await.is_err() {
+            tracing::warn!(
+                "a node has ended while its disk does not answer: its files stay in use until that does"
+            );
         }
         drained
     }

@@ -63,6 +63,8 @@ pub(super) struct Task {
 impl Drop for Task {
     fn drop(&mut self) {
         self.leave();
+        // Something is under way only if the copy has failed, or its runtime ends. This thread would wait for a disk that may never answer.
+        self.storage.give_up();
     }
 }
 
@@ -149,10 +151,6 @@ impl Task {
             })
             .await;
             self.copy.seal();
-        }
-        if self.copy.failure().is_some() {
-            // Else its drop would keep this thread until a dying disk has answered.
-            self.storage.give_up();
         }
         self.tell();
         // Their receipts say so, but nobody may look at those.
