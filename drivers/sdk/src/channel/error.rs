@@ -86,9 +86,11 @@ pub enum ChannelError {
     /// The value cannot be written as JSON, or what came is not of the type that is expected.
     #[error("JSON: {0}")]
     Json(String),
-    /// The disk takes no more events of a durable channel. Those that [`Channel::stored`](super::Channel::stored) proved are there when the
-    /// channel is opened again.
-    #[error("the disk takes no more events of `{name}`: look whether it works, and start this node again")]
+    /// The disk takes no more events of a durable channel, or the replicated log that keeps them has ended. Those that
+    /// [`Channel::stored`](super::Channel::stored) proved are there when the channel is opened again; later ones may be, or not.
+    #[error(
+        "no more events of `{name}` are stored, and the last ones may be or not: if its replicated log was closed, open both again; else look whether the disk works, and start this node again"
+    )]
     Disk {
         /// The channel.
         name: String,

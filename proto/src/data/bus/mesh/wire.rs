@@ -277,7 +277,7 @@ pub enum Why {
     Violation,
     /// The events are to be kept on disk, and cannot be written there.
     #[error(
-        "the events cannot be written to the disk, or read there: give the node that keeps them a directory, or look what it has logged about its disk, and start it again"
+        "the events cannot be written to the disk, or read there: give the node that keeps them a directory, open their replicated log again if that was closed, or look what it has logged about its disk, and start it again"
     )]
     Disk,
     /// Somebody else has, or did, the event of a group.
