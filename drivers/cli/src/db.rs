@@ -24,7 +24,7 @@ pub async fn run(args: Db, config: impl FnOnce() -> Result<Config>, output: Outp
     let (place, _) = args.place();
     let Some(name) = place.name() else { return in_folder(&args, output).await };
     let work = async |mesh: &Mesh| {
-        let mut db = Remote::open(mesh, &name, output).await?;
+        let mut db = Remote::open(mesh, &name, place.latest, output).await?;
         match Edit::of(&args) {
             Some(edit) => edit.tell(db.write(&edit.change).await?, output),
             None => list(&db.models, &args, output),

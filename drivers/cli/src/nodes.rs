@@ -3,6 +3,7 @@
 pub mod graph;
 mod others;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::{alone, args, invite, log, member, ping, rights, state, stats, visit}
 pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()> {
     let mut args = config.node.complete(args);
     let recovered = args.recover.as_ref().map(|name| log::kept(config, name)).transpose()?;
-    args.restore.iter().try_for_each(|name| log::kept(config, name).map(drop))?;
+    let names = BTreeSet::from_iter(&args.restore);
+    let restored = names.into_iter().map(|name| log::kept(config, name)).collect::<Result<Vec<_>>>()?;
     let says = args.can.iter().fold(caps(), |says, tag| tag.say(says));
     let says = args.name.iter().fold(says, |says, name| name.say(says));
     let dir = state::of(&args.state, config)?;
@@ -38,8 +40,11 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     let builder = root.iter().fold(builder, MeshBuilder::root);
     let mesh = state::listen(builder, says, &args.listen, config, &dir, output).await?;
     // It ends, so that the option stays in no script that starts the node.
-    if let Some(kept) = recovered {
-        let outcome = log::recover(&mesh, kept, output).await;
+    if recovered.is_some() || !restored.is_empty() {
+        let outcome = match recovered {
+            Some(kept) => log::recover(&mesh, kept, output).await,
+            None => log::restore(&mesh, &restored, output).await,
+        };
         mesh.shutdown_within(visit::GOODBYE).await;
         return outcome;
     }
@@ -65,7 +70,7 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     }
     tokio::select! {
         ended = ping::answer(&mesh) => ended?,
-        ended = log::keep(&mesh, &config.log, &args.restore, output) => ended?,
+        ended = log::keep(&mesh, &config.log, output) => ended?,
         () = others::tell(&mesh, output) => {}
         () = end.asked() => {}
     }

@@ -116,6 +116,9 @@ pub struct LogPlace {
     /// It is a replicated log, and a node that has it open is asked; --to says that, too
     #[arg(short, long)]
     pub replicated: bool,
+    /// As -r, and it reads all that was confirmed before; that fails without a majority
+    #[arg(long)]
+    pub latest: bool,
     #[command(flatten)]
     pub at: At,
 }
@@ -123,7 +126,8 @@ pub struct LogPlace {
 impl LogPlace {
     /// If it is replicated.
     pub fn name(&self) -> Option<String> {
-        (self.replicated || self.at.to.is_some()).then(|| self.folder.to_string_lossy().into_owned())
+        (self.replicated || self.latest || self.at.to.is_some())
+            .then(|| self.folder.to_string_lossy().into_owned())
     }
 }
 

@@ -70,7 +70,7 @@ pub struct Node {
     /// subnets is a gateway between them
     #[arg(long, value_name = "@NAME")]
     pub subnet: Vec<String>,
-    /// The folder of this log of the configuration file comes from a backup: open it as a new copy. Once; may be repeated for other logs
+    /// The folder of this log of the configuration file comes from a backup: make it a new copy, and end. May be repeated for other logs
     #[arg(long, value_name = "LOG")]
     pub restore: Vec<String>,
     /// When a majority is lost for good, and this node's copy does not open: make it a new log of the configuration file, and end. Records

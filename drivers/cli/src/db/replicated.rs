@@ -1,13 +1,13 @@
-//! A database in a replicated log. The command becomes no member: it computes the state from the snapshot and the records that one gives it.
+//! A database in a replicated log. The command becomes no member: it computes the state from the snapshot and the records that members give it.
 
 use net_sdk::db::{Change, Models};
 use net_sdk::fold::{Fold, RECORD};
 use net_sdk::log::{Entry, Gone};
-use net_sdk::{Mesh, RemoteLog, RemoteState};
+use net_sdk::{Mesh, RemoteState};
 use net_shell::log::value_record;
 
 use crate::failure::{Code, Failure, Result};
-use crate::log::{member, refused};
+use crate::log::Client;
 use crate::output::{Output, printable};
 
 /// Why nothing can be done about changes that are lost.
@@ -15,7 +15,7 @@ const NOWHERE: &str = "no voter has them any more";
 
 /// The state as of a position.
 pub struct Remote {
-    log: RemoteLog,
+    log: Client,
     output: Output,
     pub models: Models,
     through: u64,
@@ -24,13 +24,14 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// With all that the member which knows most has committed.
-    pub async fn open(mesh: &Mesh, name: &str, output: Output) -> Result<Self> {
-        let log = member(mesh, name, output).await?;
-        let last = log.last().await.map_err(refused)?;
-        let is_known = log.status().await.map_err(refused)?.folds.iter().any(|fold| fold == Models::NAME);
+    /// With all that the member which knows most has committed; with `is_latest`, all that was confirmed.
+    pub async fn open(mesh: &Mesh, name: &str, is_latest: bool, output: Output) -> Result<Self> {
+        let mut log = Client::open(mesh, name, output).await?;
+        let last = log.last(is_latest).await?;
+        let is_known =
+            log.ask(|log| log.status().into_future()).await?.folds.iter().any(|fold| fold == Models::NAME);
         let RemoteState { state: models, through, skipped, .. } =
-            log.snapshot::<Models>().await.map_err(refused)?.unwrap_or_default();
+            log.ask(|log| async move { log.snapshot::<Models>().await }).await?.unwrap_or_default();
         super::all_lost(&skipped, NOWHERE, output);
         let mut db = Self { log, output, models, through, has_others: false };
         db.read(last).await?;
@@ -45,7 +46,7 @@ impl Remote {
     /// Makes a change; its position. `Ok`: a majority has it, and it had its effect.
     pub async fn write(&mut self, change: &Change) -> Result<u64> {
         let record = value_record(RECORD, change)?;
-        let position = self.log.append_all(&[record]).await.map_err(refused)?;
+        let position = self.log.append(&[record]).await?;
         let unread = |failure: Failure| {
             let what = format!(
                 "the change is in the log at {position}, but what came of it cannot be read: {}",
@@ -60,7 +61,7 @@ impl Remote {
     async fn read(&mut self, last: u64) -> Result<Option<String>> {
         let mut skipped = None;
         while self.through < last {
-            for entry in self.log.read(self.through + 1).await.map_err(refused)? {
+            for entry in self.log.read(self.through + 1, false).await? {
                 match entry {
                     Entry::Record(record) => {
                         let change = Models::decode(&record.value);

@@ -3,13 +3,12 @@
 use std::future::ready;
 use std::io::Read;
 
+use net_sdk::Mesh;
 use net_sdk::log::Log;
 use net_sdk::net::MAX_EVENT;
-use net_sdk::{Mesh, RemoteLog};
 use serde_json::json;
 
-use super::replicated::{member, refused};
-use super::with_room;
+use super::{Client, with_room};
 use crate::args::LogAppend;
 use crate::bus::lines::{self, Line};
 use crate::config::Config;
@@ -32,23 +31,23 @@ pub async fn run(args: LogAppend, output: Output) -> Result<()> {
     report(done.last - before, &done, ended, output)
 }
 
-/// The same for a replicated log, through one of its members. It ends at the first records that are not confirmed: sent again, they might be
-/// there twice.
+/// The same for a replicated log, through its members. It ends at the first records that none of them confirms.
 pub async fn run_replicated(name: &str, args: &LogAppend, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
-        let log = member(mesh, name, output).await?;
-        let last = log.append_all::<&[u8]>(&[]).await.map_err(refused)?;
+        let mut log = Client::open(mesh, name, output).await?;
+        // Unlike `last`, this takes no right to read.
+        let last = log.ask(|log| log.append_all::<&[u8]>(&[]).into_future()).await?;
         let (mut done, mut records) = (Done { last, skipped: 0 }, 0);
-        let ended = send(&log, args.whole, &mut done, &mut records).await;
+        let ended = send(&mut log, args.whole, &mut done, &mut records).await;
         report(records, &done, ended, output)
     };
     visit::ask(&args.log.at, config, output, work).await
 }
 
 /// Sends the input, and counts the records that are confirmed.
-async fn send(log: &RemoteLog, is_whole: bool, done: &mut Done, count: &mut u64) -> Result<()> {
+async fn send(log: &mut Client, is_whole: bool, done: &mut Done, count: &mut u64) -> Result<()> {
     if is_whole {
-        done.last = log.append_all(&[input().await?]).await.map_err(refused)?;
+        done.last = log.append(&[input().await?]).await?;
         *count = 1;
         return Ok(());
     }
@@ -65,7 +64,7 @@ async fn send(log: &RemoteLog, is_whole: bool, done: &mut Done, count: &mut u64)
         // Only the last of them can be so long.
         let at_once = records.len() - usize::from(bytes > MAX_EVENT as usize);
         for part in records.chunks(at_once.max(1)) {
-            done.last = log.append_all(part).await.map_err(refused)?;
+            done.last = log.append(part).await?;
             *count += part.len() as u64;
         }
     }

@@ -14,14 +14,13 @@ use crate::output::{Output, printable};
 use crate::visit;
 
 /// Keeps these logs, and tells who leads them. Ends only if one of them fails: a voter that is none any more must not look well.
-/// Those whose names are `restored` come from a backup.
-pub async fn keep(mesh: &Mesh, logs: &[KeptLog], restored: &[String], output: Output) -> Result<()> {
+pub async fn keep(mesh: &Mesh, logs: &[KeptLog], output: Output) -> Result<()> {
     if logs.is_empty() {
         return pending().await;
     }
     let (mut events, mut all) = (mesh.events(), JoinSet::new());
     for log in logs {
-        all.spawn(one(builder(mesh, log), log.name.clone(), restored.contains(&log.name), output));
+        all.spawn(one(builder(mesh, log), log.name.clone(), output));
     }
     loop {
         tokio::select! {
@@ -59,6 +58,23 @@ pub async fn recover(mesh: &Mesh, kept: &KeptLog, output: Output) -> Result<()> 
     Ok(())
 }
 
+/// `net node --restore`. All at once: one log may wait for a node that restores another.
+pub async fn restore(mesh: &Mesh, logs: &[&KeptLog], output: Output) -> Result<()> {
+    let mut all = JoinSet::new();
+    for kept in logs {
+        let (builder, name) = (builder(mesh, kept), kept.name.clone());
+        all.spawn(async move {
+            builder.restore().await.map_err(failed)?.close().await;
+            output.emit(&json!({"event": "restored", "log": name}));
+            output.say(format!("The log {} is restored.", printable(&name)));
+            Ok(())
+        });
+    }
+    all.join_all().await.into_iter().collect::<Result<()>>()?;
+    output.say("Start this node without --restore: it gets its vote back when it has caught up.");
+    Ok(())
+}
+
 /// With the options for what the error says to do.
 fn failed(error: LogError) -> Failure {
     use ReplicaFailure::{Alone, Damaged, Foreign, Lost};
@@ -88,13 +104,8 @@ fn builder(mesh: &Mesh, kept: &KeptLog) -> ReplicatedLogBuilder {
     builder
 }
 
-async fn one(
-    builder: ReplicatedLogBuilder,
-    name: String,
-    is_restored: bool,
-    output: Output,
-) -> Result<(), LogError> {
-    let log = if is_restored { builder.restore().await } else { builder.open().await }?;
+async fn one(builder: ReplicatedLogBuilder, name: String, output: Output) -> Result<(), LogError> {
+    let log = builder.open().await?;
     output.emit(&json!({"event": "keeps", "log": name}));
     output.say(format!("Keeping the log {}.", printable(&name)));
     let mut status = log.status();

@@ -2,6 +2,7 @@
 
 mod append;
 mod check;
+mod client;
 mod compare;
 mod keep;
 mod reader;
@@ -23,9 +24,9 @@ use crate::failure::{Failure, Result};
 use crate::output::Output;
 use replicated::Order;
 
-pub use keep::{keep, kept, recover};
+pub use client::Client;
+pub use keep::{keep, kept, recover, restore};
 pub use reader::Extent;
-pub use replicated::{member, refused};
 
 /// Between two looks at whether a disk is full.
 const LOOK: Duration = Duration::from_millis(200);

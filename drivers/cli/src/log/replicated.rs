@@ -35,7 +35,7 @@ pub enum Order {
 }
 
 /// How the log stands at each node that answered.
-type Answers = BTreeMap<EntityId, Status>;
+pub(super) type Answers = BTreeMap<EntityId, Status>;
 
 /// The commands. Each ends with how the log stands.
 pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -> Result<()> {
@@ -193,39 +193,7 @@ pub(super) fn is_one(answers: &Answers) -> Result<()> {
         .remedy("`net log status` shows each. Compare their records, and stop the nodes of all but one"))
 }
 
-/// The log at the node that knows most of it. The user is told if that may not have what is expected.
-pub async fn member(mesh: &Mesh, name: &str, output: Output) -> Result<RemoteLog> {
-    member_of(mesh, name, &mut None, Some(output)).await
-}
-
-/// The same for a command that may change its member. It stays with the first log that it finds, whose `number` is noted.
-pub(super) async fn member_of(
-    mesh: &Mesh,
-    name: &str,
-    number: &mut Option<u64>,
-    output: Option<Output>,
-) -> Result<RemoteLog> {
-    let answers = survey(mesh, name).await?;
-    is_one(&answers)?;
-    let Some((node, status)) = best(&answers) else { return Ok(mesh.connect(mesh.id()).await?.log(name)) };
-    if let Some(output) = output.filter(|_| status.log.is_some()) {
-        let shown = visit::shown(mesh, node);
-        if answers.iter().any(|(node, other)| is_stranger(status, *node, other)) {
-            output.note(format!("Another log has this name, too. This is the one that {shown} has."));
-        }
-        if status.leader.is_none() {
-            output.note(format!("The log has no leader, so {shown} may lack confirmed records."));
-        }
-    }
-    *number = number.or(status.log);
-    let log = mesh.connect(node).await?.log(name);
-    Ok(match *number {
-        Some(number) => log.numbered(number),
-        None => log,
-    })
-}
-
-pub fn refused(error: net_sdk::CallError) -> Failure {
+pub(super) fn refused(error: net_sdk::CallError) -> Failure {
     if matches!(error.cause(), Cause::Refused(RemoteLog::ANOTHER, _)) {
         let what = "the log was recovered or founded anew, so records may be missing";
         return Failure::new(Code::NotVerified, what).remedy("`net log tail -r` says what it has now");

@@ -5,14 +5,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use net_proto::log::{Finding, Part};
-use net_sdk::call::Cause;
+use net_sdk::Mesh;
 use net_sdk::log::{Entry, Gone};
-use net_sdk::{Mesh, RemoteLog};
 use serde_json::json;
 use tokio::task::block_in_place;
 
+use super::Client;
 use super::reader::{Extent, Reader};
-use super::replicated::{member_of, refused};
 use crate::args::{LogExport, LogTail};
 use crate::config::Config;
 use crate::end::End;
@@ -49,35 +48,20 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
     printer.end()
 }
 
-/// The same of a replicated log: what is committed. Who follows goes on at another member when one is gone or stalled.
+/// The same of a replicated log: what is committed.
 pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
-        let mut followed = None;
-        let mut log = member_of(mesh, name, &mut followed, Some(output)).await?;
-        let last = log.last().await.map_err(refused)?;
-        let mut next = first_of(&log, last, args.last).await?;
+        let mut log = Client::open(mesh, name, output).await?;
+        let last = log.last(args.log.latest).await?;
+        let mut next = first_of(&mut log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
         let mut shut_out = std::pin::pin!(visit::shut_out(mesh, &args.log.at.state, config));
-        let mut has_failed = false;
         while args.follow || next <= last {
-            let read = tokio::select! {
+            let mut entries = tokio::select! {
                 () = end.asked() => break,
                 why = &mut shut_out => return Err(why),
-                read = log.read(next) => read,
+                read = log.read(next, args.follow) => read?,
             };
-            let mut entries = match read {
-                Ok(entries) => entries,
-                Err(error) => {
-                    // All members may be stalled for a while. Each waits for records before it says so.
-                    let waits = args.follow && matches!(error.cause(), Cause::Refused(RemoteLog::STALLED, _));
-                    if has_failed && !waits {
-                        return Err(refused(error));
-                    }
-                    (log, has_failed) = (member_of(mesh, name, &mut followed, None).await?, !waits);
-                    continue;
-                }
-            };
-            has_failed = false;
             next = entries.last().map_or(next, behind);
             entries.retain(|entry| args.follow || !matches!(entry, Entry::Record(it) if it.position > last));
             match block_in_place(|| printer.entries(&entries, if args.follow { last } else { u64::MAX })) {
@@ -107,23 +91,23 @@ fn reach_back(last: u64, span: u64, gaps: &[Range<u64>]) -> u64 {
     gaps.iter().rev().fold(last.saturating_sub(span), skip).saturating_add(1)
 }
 
-/// The first position that the member has. It may lack later ones, if it keeps everything or once did.
-async fn oldest(log: &RemoteLog) -> Result<u64> {
-    let entries = log.read(1).await.map_err(refused)?;
+/// The first position that any member has. Later ones may be gone, if that keeps everything or once did.
+async fn oldest(log: &mut Client) -> Result<u64> {
+    let entries = log.read(1, false).await?;
     Ok(if let Some(Entry::Lost { positions, .. }) = entries.first() { positions.end } else { 1 })
 }
 
 /// Where the `count` records up to `last` begin. The log has some positions for itself, so this looks ever further back.
-async fn first_of(log: &RemoteLog, last: u64, count: u64) -> Result<u64> {
+async fn first_of(log: &mut Client, last: u64, count: u64) -> Result<u64> {
     if count == 0 || count >= last {
         return Ok(last.saturating_sub(count).saturating_add(1));
     }
-    let (mut span, gaps) = (count, log.status().await.map_err(refused)?.gaps);
+    let (mut span, gaps) = (count, log.ask(|log| log.status().into_future()).await?.gaps);
     loop {
         let from = reach_back(last, span, &gaps);
         let (mut next, mut found, mut is_cut) = (from, Vec::new(), false);
         while next <= last {
-            for entry in log.read(next).await.map_err(refused)? {
+            for entry in log.read(next, false).await? {
                 next = behind(&entry);
                 match entry {
                     Entry::Record(record) if record.position <= last => found.push(record.position),

@@ -65,6 +65,9 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     three.kill();
     let status = log(&["status", "orders"], 9);
     assert!(status["leader"].is_null(), "{status}");
+    let stale = told(&run(&[&["log", "tail"][..], &at[..]].concat()));
+    assert!(stale.iter().any(|line| line["event"] == "doubt" && line["why"] == "leaderless"), "{stale:?}");
+    log(&["tail", "orders", "--latest"], 9);
     let status = log(&["recover", "orders", "--from", "one"], 0);
     assert_eq!((&status["leader"], status["members"].as_array().map(Vec::len)), (&ready["id"], Some(1)));
     assert_eq!(one.event("leader")["log"], "orders");
@@ -206,6 +209,86 @@ fn oldest_file(folder: &str) -> String {
 fn has_all(status: &Value, name: &str) -> bool {
     let mut members = status["members"].as_array().into_iter().flatten();
     members.any(|it| it["name"] == name && it["lag_records"] == 0)
+}
+
+#[cfg(unix)]
+#[test]
+fn an_appender_and_a_follower_outlast_the_restart_of_each_member() {
+    use std::io::Write;
+
+    let site = Site::new();
+    std::fs::write(site.path("keeps"), "[[log]]\nname = \"orders\"\nreplicas = 3\n").expect("a file");
+    let start = |name: &str, more: &[&str]| {
+        let mut node = site.node(name, "keeps", more);
+        let invite = node.event("ready")["invite"].as_str().expect("an invite").to_string();
+        (node, invite)
+    };
+    let (names, mut nodes) = (["one", "two", "three"], vec![start("one", &[])]);
+    let (first, desk) = (nodes[0].1.clone(), site.path("desk"));
+    nodes.extend(names[1..].iter().map(|name| start(name, &["--join", &first])));
+    nodes.iter_mut().for_each(|(node, _)| _ = node.event("keeps"));
+    let at = ["orders", "--to", &first, "--dir", &desk];
+    let (input, mut lines) = std::io::pipe().expect("a pipe");
+    let mut appender = net(&[&["log", "append"], &at[..]].concat());
+    appender.stdin(input);
+    let mut appender = Running::of(appender);
+    let mut follower = Running::start(&[&["log", "tail", "--follow"], &at[..]].concat());
+    writeln!(lines, "before").expect("it reads");
+    assert_eq!(follower.event("record")["data"], "before");
+    for name in names {
+        let (mut node, _) = nodes.remove(0);
+        let signal = std::process::Command::new("kill").arg(node.id().to_string()).status();
+        assert!(signal.is_ok_and(|it| it.success()));
+        writeln!(lines, "{name}").expect("it reads");
+        node.wait();
+        let mut node = start(name, &["--join", &nodes[0].1]);
+        node.0.event("keeps");
+        nodes.push(node);
+        assert_eq!(follower.event("record")["data"], name);
+    }
+    drop(lines);
+    assert_eq!(appender.event("appended")["records"], 4);
+    assert_eq!(appender.wait(), Some(0));
+    assert_eq!(site.records(&nodes[0].1), ["before", "one", "two", "three"]);
+}
+
+#[test]
+fn records_that_the_leader_has_removed_are_read_from_an_archive() {
+    let site = Site::new();
+    std::fs::write(site.path("trims"), "[[log]]\nname = \"orders\"\nreplicas = 1\nkeep = 65536\n")
+        .expect("a file");
+    let start = |more: &[&str]| {
+        let mut node = site.node("one", "trims", more);
+        let invite = node.event("ready")["invite"].as_str().expect("an invite").to_string();
+        node.event("keeps");
+        (node, invite)
+    };
+    let (one, invite) = start(&[]);
+    let (_archive, door) = site.keeper("two", &["--join", &invite]);
+    let folder = site.path("one/net-logs/orders");
+    let (first, mut count) = (oldest_file(&folder), 0);
+    while count < 3 || oldest_file(&folder) == first {
+        site.log(&invite, &["append", "orders"], &format!("{count}{}\n", "x".repeat(70_000)), 0);
+        count += 1;
+    }
+    until("the archive has all", || {
+        site.log(&invite, &["status", "orders"], "", 0).iter().any(|it| has_all(it, "two")).then_some(())
+    });
+    // It has them in memory.
+    one.kill();
+    let (_one, invite) = start(&["--join", &door]);
+    let told = site.log(&invite, &["tail", "orders", "--latest"], "", 0);
+    let found = told.iter().filter_map(|line| line["data"].as_str()?.trim_end_matches('x').parse().ok());
+    assert_eq!(Vec::<u32>::from_iter(found), Vec::from_iter(0..count));
+}
+
+#[test]
+fn a_look_for_a_database_leaves_no_folder_in_a_copy() {
+    let site = Site::new();
+    site.keeper("one", &[]).0.kill();
+    let folder = site.path("one/net-logs/orders");
+    assert_eq!(run(&["db", "tasks", "ls", &folder]).status.code(), Some(1));
+    assert!(!std::path::Path::new(&folder).join("fold-netdb").exists());
 }
 
 #[test]
@@ -394,7 +477,9 @@ fn a_node_recovers_a_copy_that_does_not_open_and_restores_that_of_another() {
     assert_eq!(site.records(&invite), ["a", "b"]);
     assert_eq!(site.node("two", "keeps", &["--join", &invite]).ended(), Some(1));
     assert_eq!(site.node("two", "keeps", &["--join", &invite, "--recover", "orders"]).ended(), Some(4));
-    site.keeper("two", &["--join", &invite, "--restore", "orders"]);
+    // If it ran on, the option could stay in its script, and each start would cost its vote.
+    assert_eq!(site.node("two", "keeps", &["--join", &invite, "--restore", "orders"]).ended(), Some(0));
+    site.keeper("two", &["--join", &invite]);
 }
 
 #[test]

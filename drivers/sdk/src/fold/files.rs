@@ -169,7 +169,9 @@ pub(crate) async fn is_foreign(runtime: &dyn Runtime, folder: &Path, name: &str)
     // Who opens the log hears what is wrong with its files.
     _ = inspector.handle(Ok(list(runtime, folder).await?));
     let has_log = inspector.files().next().is_some();
-    Ok(has_log && list(runtime, &beside(folder, name)).await? == Stored::Names(Vec::new()))
+    // To list its folder would make that, perhaps as another user than the one who is to write there.
+    let is_missing = runtime.folders(folder).is_ok_and(|all| !all.contains(&format!("{FOLDER}{name}")));
+    Ok(has_log && (is_missing || list(runtime, &beside(folder, name)).await? == Stored::Names(Vec::new())))
 }
 
 async fn list(runtime: &dyn Runtime, folder: &Path) -> Result<Stored, LogError> {

@@ -1,0 +1,221 @@
+//! Reads and appends to a replicated log through whichever member can do that.
+
+use std::time::{Duration, Instant};
+
+use net_sdk::call::{Cause, Ran};
+use net_sdk::log::{Entry, Gone};
+use net_sdk::{CallError, EntityId, Mesh, RemoteLog};
+use serde_json::json;
+
+use super::replicated::{Answers, best, is_one, is_stranger, refused, survey};
+use crate::failure::{Code, Failure, Result};
+use crate::output::Output;
+use crate::visit;
+
+/// So long a call is repeated. That outlasts a member's restart, and an election.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Between two attempts.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// It stays with the first log of the name that it finds: after a recovery its calls fail.
+pub struct Client {
+    mesh: Mesh,
+    name: String,
+    number: Option<u64>,
+    /// The member that knew most when it last looked.
+    member: Member,
+    /// Another one that has records which this has removed, and the position behind them.
+    archive: Option<(RemoteLog, u64)>,
+}
+
+struct Member {
+    node: EntityId,
+    log: RemoteLog,
+    has_leader: bool,
+}
+
+impl Member {
+    async fn best(mesh: &Mesh, name: &str, answers: &Answers, number: &mut Option<u64>) -> Result<Self> {
+        is_one(answers)?;
+        let (node, status) =
+            best(answers).ok_or_else(|| Failure::new(Code::Unreachable, "no member answers"))?;
+        *number = number.or(status.log);
+        let log = mesh.connect(node).await?.log(name);
+        Ok(Self {
+            node,
+            log: number.iter().copied().fold(log, RemoteLog::numbered),
+            has_leader: status.leader.is_some(),
+        })
+    }
+}
+
+impl Client {
+    /// The user is told if the log may not have what is expected.
+    pub async fn open(mesh: &Mesh, name: &str, output: Output) -> Result<Self> {
+        let (answers, mut number) = (survey(mesh, name).await?, None);
+        let member = Member::best(mesh, name, &answers, &mut number).await?;
+        if let Some(status) = answers.get(&member.node).filter(|it| it.log.is_some()) {
+            let shown = visit::shown(mesh, member.node);
+            let doubt = |why: &str, words: String| {
+                output.emit(&json!({"event": "doubt", "why": why, "id": member.node.to_string()}));
+                output.note(words);
+            };
+            if answers.iter().any(|(node, other)| is_stranger(status, *node, other)) {
+                doubt(
+                    "stranger",
+                    format!("Another log has this name, too. This is the one that {shown} has."),
+                );
+            }
+            if !member.has_leader {
+                doubt("leaderless", format!("The log has no leader, so {shown} may lack confirmed records."));
+            }
+        }
+        Ok(Self { mesh: mesh.clone(), name: name.into(), number, member, archive: None })
+    }
+
+    /// Makes a call that can be repeated. After [`PATIENCE`] only another member that has a leader is still tried, once.
+    pub async fn ask<T, F>(&mut self, call: impl Fn(RemoteLog) -> F) -> Result<T>
+    where
+        F: Future<Output = std::result::Result<T, CallError>>,
+    {
+        let (until, mut unsure, mut refuser) = (Instant::now() + PATIENCE, None, None);
+        let mut is_last = false;
+        loop {
+            let error = match call(self.member.log.clone()).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            if error.ran() == Ran::Maybe {
+                unsure = Some(error.clone());
+            }
+            let node = self.member.node;
+            let is_final = match error.cause() {
+                Cause::Refused(RemoteLog::STALLED, _) => false,
+                Cause::Refused(RemoteLog::ANOTHER, _) => return Err(refused(error)),
+                // The first time it may have been closing the log, or opening it.
+                Cause::Refused(..) => refuser.replace(node) == Some(node) && self.member.has_leader,
+                Cause::NotAllowed | Cause::NoGrant(..) | Cause::BadRequest(_) => true,
+                cause => cause.name() == "not_sent",
+            };
+            let failure = || refused(unsure.as_ref().unwrap_or(&error).clone());
+            if is_final || is_last {
+                return Err(failure());
+            }
+            match self.move_on(until).await {
+                Err(why) => return Err(unsure.map_or(why, refused)),
+                Ok(()) => is_last = Instant::now() >= until,
+            }
+            if is_last && (self.member.node == node || !self.member.has_leader) {
+                return Err(failure());
+            }
+        }
+    }
+
+    /// Turns to the member that knows most now, as soon as one answers.
+    async fn move_on(&mut self, until: Instant) -> Result<()> {
+        loop {
+            tokio::time::sleep(AGAIN).await;
+            let found = async {
+                let answers = survey(&self.mesh, &self.name).await?;
+                Member::best(&self.mesh, &self.name, &answers, &mut self.number).await
+            };
+            match found.await {
+                Ok(member) => {
+                    self.member = member;
+                    return Ok(());
+                }
+                Err(why) if why.code == Code::Partial || Instant::now() >= until => return Err(why),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// The position of the last record. With `is_latest` none that was confirmed is behind that, which takes a majority.
+    pub async fn last(&mut self, is_latest: bool) -> Result<u64> {
+        let call = |log: RemoteLog| if is_latest { log.latest() } else { log.last() }.into_future();
+        self.ask(call).await.map_err(|why| if is_latest { no_majority(why, "nothing was read") } else { why })
+    }
+
+    /// The records get into the log once, however often that is tried; the position of the last one.
+    pub async fn append<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<u64> {
+        let name = self.ask(|log| log.append_name().into_future()).await;
+        let name = name.map_err(|why| no_majority(why, "what was still to be appended was not sent"))?;
+        self.ask(|log| log.append_once(name, records).into_future()).await
+    }
+
+    /// As [`RemoteLog::read`]. Records are only [expired](Gone::Expired) if no member in reach has them. Who `waits` gets none while all
+    /// members are stalled, and no error.
+    pub async fn read(&mut self, from: u64, waits: bool) -> Result<Vec<Entry>> {
+        if let Some((archive, _)) = self.archive.as_ref().filter(|(_, end)| from < *end)
+            && let Ok(entries) = archive.read(from).await
+            && first_kept(&entries, from) == Some(from)
+        {
+            return Ok(up_to_expired(entries));
+        }
+        let read = |log: RemoteLog| async move {
+            match log.read(from).await {
+                Err(why) if waits && matches!(why.cause(), Cause::Refused(RemoteLog::STALLED, _)) => Ok(None),
+                read => read.map(Some),
+            }
+        };
+        let Some(mut entries) = self.ask(read).await? else {
+            return self.move_on(Instant::now() + PATIENCE).await.map(|()| Vec::new());
+        };
+        self.archive = None;
+        if let Some(Entry::Lost { positions, why: Gone::Expired }) = entries.first() {
+            let (end, mut least) = (positions.end, positions.end);
+            for other in self.others(from).await {
+                if let Ok(theirs) = other.read(from).await
+                    && let Some(first) = first_kept(&theirs, from).filter(|first| *first < least)
+                {
+                    (entries, least, self.archive) = (theirs, first, Some((other, end)));
+                }
+                if least == from {
+                    break;
+                }
+            }
+        }
+        Ok(up_to_expired(entries))
+    }
+
+    /// The other members that have come as far as this position.
+    async fn others(&self, position: u64) -> Vec<RemoteLog> {
+        let (answers, mut all) = (survey(&self.mesh, &self.name).await.unwrap_or_default(), Vec::new());
+        let (Some(own), Some(number)) = (answers.get(&self.member.node), self.number) else { return all };
+        for (node, status) in &answers {
+            if *node != self.member.node && status.committed >= position && !is_stranger(own, *node, status) {
+                all.extend(self.mesh.connect(*node).await.map(|peer| peer.log(&self.name).numbered(number)));
+            }
+        }
+        all
+    }
+}
+
+/// The position from which on a member has records, by its answer to a read `from` there. `None`: it has not said.
+fn first_kept(entries: &[Entry], from: u64) -> Option<u64> {
+    entries.first().map(|first| match first {
+        Entry::Lost { positions, why: Gone::Expired } => positions.end,
+        _ => from,
+    })
+}
+
+/// Ends before the next records that this member has removed, as another one may have them.
+fn up_to_expired(mut entries: Vec<Entry>) -> Vec<Entry> {
+    let is_expired = |entry: &Entry| matches!(entry, Entry::Lost { why: Gone::Expired, .. });
+    if let Some(more) = entries.iter().skip(1).position(is_expired) {
+        entries.truncate(1 + more);
+    }
+    entries
+}
+
+/// For a call that only asks a majority: whether it has run does not matter.
+fn no_majority(failure: Failure, outcome: &str) -> Failure {
+    if !matches!(failure.code, Code::MayHaveRun | Code::Ran) {
+        return failure;
+    }
+    Failure::new(
+        Code::Partial,
+        format!("no majority of the log's voters answers, so {outcome}: {}", failure.what),
+    )
+    .remedy("`net log status` says what the log lacks")
+}
