@@ -125,11 +125,13 @@ fn clash(one: &StoreOp, other: &StoreOp) -> bool {
 impl FileStorage {
     /// Opens `dir`; creates it with mode 0700 if it is missing. The first one in a process starts a thread.
     pub fn open(dir: &Path) -> io::Result<Self> {
+        // The program may change its working directory.
+        let dir = &std::path::absolute(dir.join("."))?;
         make_dir(dir)?;
         POOL.ready()?;
         let (turns, done, files) = (Mutex::default(), Condvar::new(), Mutex::new(Files::new(dir)));
         let shared = Arc::new(Shared { turns, done, files, work: run });
-        for left in lock(&LEFT).iter_mut().filter(|left| left.dir == dir) {
+        for left in lock(&LEFT).iter_mut().filter(|left| left.dir == *dir) {
             left.later.retain(|later| later.strong_count() > 0);
             left.later.push(Arc::downgrade(&shared));
             lock(&shared.turns).earlier += 1;
@@ -317,13 +319,18 @@ fn write_at(mut file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
     io::Write::write_all(&mut file, data)
 }
 
+/// Whether the file is not at this path any more. It takes writes and syncs as before, but no later start finds them.
 #[cfg(unix)]
-fn has_no_name(file: io::Result<fs::Metadata>) -> bool {
-    file.is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) == 0)
+fn is_gone(file: &File, path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    match (file.metadata(), fs::metadata(path)) {
+        (Ok(own), Ok(named)) => (own.dev(), own.ino()) != (named.dev(), named.ino()),
+        (_, named) => named.is_err_and(|why| why.kind() == io::ErrorKind::NotFound),
+    }
 }
 
 #[cfg(not(unix))]
-fn has_no_name(_: io::Result<fs::Metadata>) -> bool {
+fn is_gone(_: &File, _: &Path) -> bool {
     false
 }
 
@@ -371,13 +378,14 @@ fn run(files: &Mutex<Files>, op: &StoreOp) -> StoreResult {
         }
         StoreOp::Sync { file } => {
             let handle = lock(files).file(file)?;
+            let path = lock(files).dir.join(file);
             // The content, and the length if that changed; not the times, which would cost a journal's commit.
-            let (synced, is_nameless) = (handle.sync_data(), has_no_name(handle.metadata()));
+            let (synced, is_gone) = (handle.sync_data(), is_gone(&handle, &path));
             let mut files = lock(files);
             synced.map_err(|why| files.spoilt(&[file.as_str()], why))?;
-            // It takes writes and syncs as before, and is gone with its handle. But some file systems count no names at all.
-            if is_nameless && !has_no_name(fs::metadata(files.dir.join(file))) {
-                tracing::error!(folder = %files.dir.display(), file, "a file was removed or replaced while it was written");
+            if is_gone {
+                drop(files);
+                tracing::error!(file = %path.display(), "a file was removed, moved or replaced while it was written");
                 return Err(StoreError::NotFound);
             }
             files.open.get_mut(file).into_iter().for_each(|opened| opened.unsynced = false);
@@ -641,13 +649,13 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_file_that_somebody_else_has_removed_or_replaced_is_not_called_durable() {
+    fn a_file_that_somebody_else_has_moved_or_replaced_is_not_called_durable() {
         let dir = std::env::temp_dir().join(format!("net-shell-removed-{}", std::process::id()));
         make_dir(&dir).unwrap();
         let (files, sync) = (Mutex::new(Files::new(&dir)), StoreOp::Sync { file: "f".into() });
         lock(&files).open("f", false).unwrap();
         assert_eq!(run(&files, &sync), Ok(Stored::Done));
-        fs::remove_file(dir.join("f")).unwrap();
+        fs::rename(dir.join("f"), dir.join("elsewhere")).unwrap();
         assert_eq!(run(&files, &sync), Err(StoreError::NotFound));
         fs::write(dir.join("f"), "from a backup").unwrap();
         assert_eq!(run(&files, &sync), Err(StoreError::NotFound));
