@@ -22,6 +22,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use net_sdk::{Mesh, MeshBuilder, Place};
 
+use crate::outlet::ERR;
+
 /// An encrypted mesh of nodes: try it, move files with it, measure it.
 ///
 /// Without a command, `net` runs the demo.
@@ -44,11 +46,14 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// Whether other nodes rely on this command for as long as it runs.
+    pub const fn serves(&self) -> bool {
+        matches!(self.command, Some(Command::Node(_) | Command::Serve(_) | Command::Bus(Bus::Keep(_))))
+    }
+
     /// Other commands end soon, and say themselves what went wrong.
     pub fn log_level(&self) -> LogLevel {
-        let serves =
-            matches!(self.command, Some(Command::Node(_) | Command::Serve(_) | Command::Bus(Bus::Keep(_))));
-        self.log_level.unwrap_or(if serves { LogLevel::Warn } else { LogLevel::Off })
+        self.log_level.unwrap_or(if self.serves() { LogLevel::Warn } else { LogLevel::Off })
     }
 }
 
@@ -87,7 +92,7 @@ impl Watch {
         if let Some(path) = &self.export_keys {
             let path = named(path, suffix);
             // Not to be overlooked, whatever the output is for.
-            eprintln!("net: KEYS ARE EXPORTED to {}: who reads it reads everything", path.display());
+            ERR.line(&format!("net: KEYS ARE EXPORTED to {}: who reads it reads everything", path.display()));
             builder = builder.export_keys(path);
         }
         builder

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::outlet;
+
 /// What is under way when the program is asked to end may take so long.
 pub const LIMIT: Duration = Duration::from_secs(5);
 /// After so long it ends whatever happens: containers are killed without a word after ten seconds.
@@ -35,8 +37,9 @@ pub fn listen() -> std::io::Result<()> {
         }
         let words = WORDS.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost) = words.as_ref().and_then(|words| words()) {
-            eprintln!("net: ended before it was done: {lost}");
+            outlet::ERR.line(&format!("net: ended before it was done: {lost}"));
         }
+        outlet::drain();
         std::process::exit(code)
     };
     std::thread::Builder::new().name("signals".into()).spawn(move || runtime.block_on(watch))?;

@@ -22,6 +22,7 @@ mod journal;
 mod log;
 mod member;
 mod nodes;
+mod outlet;
 mod output;
 mod ping;
 #[cfg(unix)]
@@ -40,7 +41,6 @@ use std::process::ExitCode;
 use args::{Cli, Command};
 use clap::{CommandFactory, Parser};
 use failure::{Failure, Result};
-use journal::Journal;
 use output::Output;
 
 fn main() -> ExitCode {
@@ -51,7 +51,10 @@ fn main() -> ExitCode {
     }
     #[cfg(unix)]
     allow_open_files();
-    let journal = Journal::begin(cli.log_level(), output);
+    if cli.serves() {
+        [&outlet::OUT, &outlet::ERR].into_iter().for_each(|it| it.detach(cli.json));
+    }
+    journal::begin(cli.log_level(), output);
     let ended = match cli.command {
         // They choose a runtime themselves.
         Some(Command::Bench(args)) => bench::run(args, &cli.watch, output),
@@ -61,14 +64,15 @@ fn main() -> ExitCode {
         Some(Command::Replay(args)) => replay::run(&args, output),
         command => on_tokio(command, cli.config, cli.watch, output),
     };
-    journal.into_iter().for_each(Journal::end);
-    match ended {
+    let code = match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output.fail(&failure);
             ExitCode::from(failure.code as u8)
         }
-    }
+    };
+    outlet::drain();
+    code
 }
 
 /// Programs start with a limit of 256 or 1,024 open files, and may raise it. Each log has some open, and a transfer each file that is

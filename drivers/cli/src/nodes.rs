@@ -25,6 +25,10 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     let says = args.can.iter().fold(caps(), |says, tag| tag.say(says));
     let says = args.name.iter().fold(says, |says, name| name.say(says));
     let dir = state::of(&args.state, config)?;
+    #[cfg(unix)]
+    if recovered.is_some() || !restored.is_empty() {
+        state::is_own(&dir)?;
+    }
     let root = args.root.as_deref().map(member::made_root).transpose()?;
     if let Some(join) = args.listen.join.as_mut().filter(|join| !join.is_empty()) {
         let invite = invite::read(join)?;

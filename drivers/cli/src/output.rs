@@ -3,7 +3,7 @@
 //! Results go to the standard output, progress and complaints to the standard error. Writing to a
 //! closed pipe is no error: nobody reads any more.
 
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{IsTerminal, stderr, stdout};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::outlet::{ERR, OUT};
 
 /// How to talk.
 #[derive(Clone, Copy, Debug)]
@@ -40,23 +41,21 @@ impl Output {
     /// A line for people.
     pub fn say(self, line: impl AsRef<str>) {
         if !self.json {
-            _ = writeln!(stdout(), "{}", line.as_ref());
+            OUT.line(line.as_ref());
         }
     }
 
     /// A line for people that is no result.
     pub fn note(self, line: impl AsRef<str>) {
         if !self.json {
-            _ = writeln!(stderr(), "{}", line.as_ref());
+            ERR.line(line.as_ref());
         }
     }
 
     /// An object for programs.
     pub fn emit(self, value: &Value) {
         if self.json {
-            let mut out = stdout().lock();
-            _ = writeln!(out, "{value}");
-            _ = out.flush();
+            OUT.line(&value.to_string());
         }
     }
 
@@ -81,11 +80,8 @@ impl Output {
         self.emit(&serde_json::json!({
             "event": "error", "code": failure.code as u8, "error": failure.what, "remedy": failure.remedy,
         }));
-        let mut err = stderr().lock();
-        _ = writeln!(err, "net: {}", failure.what);
-        if let Some(remedy) = &failure.remedy {
-            _ = writeln!(err, "     {remedy}");
-        }
+        let remedy = failure.remedy.as_ref().map(|remedy| format!("\n     {remedy}"));
+        ERR.line(&format!("net: {}{}", failure.what, remedy.unwrap_or_default()));
     }
 
     /// Room for progress bars.

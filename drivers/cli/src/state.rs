@@ -23,6 +23,21 @@ const LEFT: &str = "invite";
 /// An invite by which commands come into the mesh of a directory where no node runs: the last that was given.
 const WAY: &str = "way";
 
+/// Fails if the node of this directory has last run as another user, who could not use the files that this one makes.
+#[cfg(unix)]
+pub fn is_own(dir: &Path) -> Result<()> {
+    let owner = fs::metadata(dir.join(net_proto::node::boot::FILE))
+        .map(|it| std::os::unix::fs::MetadataExt::uid(&it));
+    let Some(owner) = owner.ok().filter(|owner| *owner != rustix::process::geteuid().as_raw()) else {
+        return Ok(());
+    };
+    Err(Failure::usage(format!(
+        "the node of {} runs as user {owner}, and could not start after this",
+        dir.display()
+    ))
+    .remedy("run this as that user; or `chown -R` the directory to this one, and back afterwards"))
+}
+
 /// The directory that the command line or the environment names, else the configuration.
 pub fn of(own: &args::State, config: &Config) -> Result<PathBuf> {
     dir(own.dir.clone().or_else(|| config.dir.clone()))

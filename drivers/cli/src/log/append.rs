@@ -64,7 +64,10 @@ async fn send(log: &mut Client, is_whole: bool, done: &mut Done, count: &mut u64
         // Only the last of them can be so long.
         let at_once = records.len() - usize::from(bytes > MAX_EVENT as usize);
         for part in records.chunks(at_once.max(1)) {
-            done.last = log.append(part).await?;
+            done.last = tokio::select! {
+                last = log.append(part) => last?,
+                () = end.over() => return Err(Failure::new(Code::MayHaveRun, "it was ended before the next records were confirmed")),
+            };
             *count += part.len() as u64;
         }
     }

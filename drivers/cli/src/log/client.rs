@@ -1,5 +1,6 @@
 //! Reads and appends to a replicated log through whichever member can do that.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use net_sdk::call::{Cause, Ran};
@@ -25,7 +26,10 @@ pub struct Client {
     /// The member that knew most when it last looked.
     member: Member,
     /// Another one that has records which this has removed, and the position behind them.
-    archive: Option<(RemoteLog, u64)>,
+    archive: Option<(EntityId, u64)>,
+    /// Members that may have such records, and of which it has said that they do not answer.
+    absent: BTreeSet<EntityId>,
+    output: Output,
 }
 
 struct Member {
@@ -36,9 +40,8 @@ struct Member {
 
 impl Member {
     async fn best(mesh: &Mesh, name: &str, answers: &Answers, number: &mut Option<u64>) -> Result<Self> {
-        is_one(answers)?;
         let (node, status) =
-            best(answers).ok_or_else(|| Failure::new(Code::Unreachable, "no member answers"))?;
+            best(answers).ok_or_else(|| Failure::new(Code::Unreachable, "no member of the log answers"))?;
         *number = number.or(status.log);
         let log = mesh.connect(node).await?.log(name);
         Ok(Self {
@@ -53,24 +56,30 @@ impl Client {
     /// The user is told if the log may not have what is expected.
     pub async fn open(mesh: &Mesh, name: &str, output: Output) -> Result<Self> {
         let (answers, mut number) = (survey(mesh, name).await?, None);
+        is_one(&answers)?;
         let member = Member::best(mesh, name, &answers, &mut number).await?;
-        if let Some(status) = answers.get(&member.node).filter(|it| it.log.is_some()) {
-            let shown = visit::shown(mesh, member.node);
-            let doubt = |why: &str, words: String| {
-                output.emit(&json!({"event": "doubt", "why": why, "id": member.node.to_string()}));
-                output.note(words);
-            };
+        let (node, has_leader, absent) = (member.node, member.has_leader, BTreeSet::new());
+        let client =
+            Self { mesh: mesh.clone(), name: name.into(), number, member, archive: None, absent, output };
+        if let Some(status) = answers.get(&node).filter(|it| it.log.is_some()) {
             if answers.iter().any(|(node, other)| is_stranger(status, *node, other)) {
-                doubt(
-                    "stranger",
-                    format!("Another log has this name, too. This is the one that {shown} has."),
+                client.doubt("stranger", node, "Another log has this name, too. This is the one of");
+            }
+            if !has_leader {
+                client.doubt(
+                    "leaderless",
+                    node,
+                    "The log has no leader, so confirmed records may be missing at",
                 );
             }
-            if !member.has_leader {
-                doubt("leaderless", format!("The log has no leader, so {shown} may lack confirmed records."));
-            }
         }
-        Ok(Self { mesh: mesh.clone(), name: name.into(), number, member, archive: None })
+        Ok(client)
+    }
+
+    /// The `words` for people end before the name of the node.
+    fn doubt(&self, why: &str, node: EntityId, words: &str) {
+        self.output.emit(&json!({"event": "doubt", "why": why, "id": node.to_string()}));
+        self.output.note(format!("{words} {}.", visit::shown(&self.mesh, node)));
     }
 
     /// Makes a call that can be repeated. After [`PATIENCE`] only another member that has a leader is still tried, once.
@@ -111,20 +120,27 @@ impl Client {
         }
     }
 
-    /// Turns to the member that knows most now, as soon as one answers.
+    /// Turns to the member that knows most now, as soon as one answers. If that has another log, it may be one from before a recovery: so
+    /// it counts only with a leader, and when the members of this one have had their time.
     async fn move_on(&mut self, until: Instant) -> Result<()> {
         loop {
             tokio::time::sleep(AGAIN).await;
+            let (is_late, mut number) = (Instant::now() >= until, self.number);
             let found = async {
-                let answers = survey(&self.mesh, &self.name).await?;
-                Member::best(&self.mesh, &self.name, &answers, &mut self.number).await
+                let mut answers = survey(&self.mesh, &self.name).await?;
+                is_one(&answers)?;
+                answers.retain(|node, it| {
+                    let is_own = self.number.is_none_or(|number| it.log == Some(number));
+                    is_own || it.leader.is_some() && (is_late || *node == self.member.node)
+                });
+                Member::best(&self.mesh, &self.name, &answers, &mut number).await
             };
             match found.await {
                 Ok(member) => {
-                    self.member = member;
+                    (self.member, self.number) = (member, number);
                     return Ok(());
                 }
-                Err(why) if why.code == Code::Partial || Instant::now() >= until => return Err(why),
+                Err(why) if why.code == Code::Partial || is_late => return Err(why),
                 Err(_) => {}
             }
         }
@@ -146,11 +162,16 @@ impl Client {
     /// As [`RemoteLog::read`]. Records are only [expired](Gone::Expired) if no member in reach has them. Who `waits` gets none while all
     /// members are stalled, and no error.
     pub async fn read(&mut self, from: u64, waits: bool) -> Result<Vec<Entry>> {
-        if let Some((archive, _)) = self.archive.as_ref().filter(|(_, end)| from < *end)
-            && let Ok(entries) = archive.read(from).await
-            && first_kept(&entries, from) == Some(from)
-        {
-            return Ok(up_to_expired(entries));
+        if let Some((archive, _)) = self.archive.filter(|(_, end)| from < *end) {
+            let until = Instant::now() + PATIENCE;
+            // It may be restarting.
+            while Instant::now() < until {
+                match self.read_at(archive, from).await {
+                    Some((entries, first)) if first == from => return Ok(up_to_expired(entries)),
+                    Some(_) => break,
+                    None => tokio::time::sleep(AGAIN).await,
+                }
+            }
         }
         let read = |log: RemoteLog| async move {
             match log.read(from).await {
@@ -162,41 +183,58 @@ impl Client {
             return self.move_on(Instant::now() + PATIENCE).await.map(|()| Vec::new());
         };
         self.archive = None;
-        if let Some(Entry::Lost { positions, why: Gone::Expired }) = entries.first() {
-            let (end, mut least) = (positions.end, positions.end);
-            for other in self.others(from).await {
-                if let Ok(theirs) = other.read(from).await
-                    && let Some(first) = first_kept(&theirs, from).filter(|first| *first < least)
-                {
+        let Some(Entry::Lost { positions, why: Gone::Expired }) = entries.first() else {
+            return Ok(up_to_expired(entries));
+        };
+        let (end, mut least) = (positions.end, positions.end);
+        let (others, mut absent) = self.others(from).await;
+        for other in others {
+            match self.read_at(other, from).await {
+                Some((theirs, first)) if first < least => {
                     (entries, least, self.archive) = (theirs, first, Some((other, end)));
                 }
-                if least == from {
-                    break;
-                }
+                Some(_) => {}
+                None => absent.push(other),
+            }
+            if least == from {
+                return Ok(up_to_expired(entries));
+            }
+        }
+        for node in absent {
+            if self.absent.insert(node) {
+                self.doubt("absent", node, "Older records may be at a member that does not answer:");
             }
         }
         Ok(up_to_expired(entries))
     }
 
-    /// The other members that have come as far as this position.
-    async fn others(&self, position: u64) -> Vec<RemoteLog> {
-        let (answers, mut all) = (survey(&self.mesh, &self.name).await.unwrap_or_default(), Vec::new());
-        let (Some(own), Some(number)) = (answers.get(&self.member.node), self.number) else { return all };
-        for (node, status) in &answers {
-            if *node != self.member.node && status.committed >= position && !is_stranger(own, *node, status) {
-                all.extend(self.mesh.connect(*node).await.map(|peer| peer.log(&self.name).numbered(number)));
-            }
-        }
-        all
+    /// What another member has from this position on, and the first one that it has not removed. `None`: it does not say.
+    async fn read_at(&self, node: EntityId, from: u64) -> Option<(Vec<Entry>, u64)> {
+        let entries = self
+            .mesh
+            .connect(node)
+            .await
+            .ok()?
+            .log(&self.name)
+            .numbered(self.number?)
+            .read(from)
+            .await
+            .ok()?;
+        let first = match entries.first()? {
+            Entry::Lost { positions, why: Gone::Expired } => positions.end,
+            _ => from,
+        };
+        Some((entries, first))
     }
-}
 
-/// The position from which on a member has records, by its answer to a read `from` there. `None`: it has not said.
-fn first_kept(entries: &[Entry], from: u64) -> Option<u64> {
-    entries.first().map(|first| match first {
-        Entry::Lost { positions, why: Gone::Expired } => positions.end,
-        _ => from,
-    })
+    /// The other members that have come as far as this position, and those that do not answer.
+    async fn others(&self, position: u64) -> (Vec<EntityId>, Vec<EntityId>) {
+        let answers = survey(&self.mesh, &self.name).await.unwrap_or_default();
+        let copies = || answers.iter().filter(|(_, it)| it.log == self.number);
+        let listed = copies().flat_map(|(_, it)| &it.members).map(|it| it.node);
+        let others = copies().filter(|(node, it)| **node != self.member.node && it.committed >= position);
+        (others.map(|(node, _)| *node).collect(), listed.filter(|node| !answers.contains_key(node)).collect())
+    }
 }
 
 /// Ends before the next records that this member has removed, as another one may have them.

@@ -253,6 +253,38 @@ fn an_appender_and_a_follower_outlast_the_restart_of_each_member() {
 }
 
 #[test]
+fn a_follower_waits_for_its_member_beside_a_copy_from_before_a_recovery() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    let (_old, door) = site.keeper("two", &["--join", &invite]);
+    one.kill();
+    until("it is recovered", || {
+        let code = site.node("one", "keeps", &["--join", &door, "--recover", "orders"]).ended();
+        (code == Some(0)).then_some(())
+    });
+    let (one, invite) = site.keeper("one", &["--join", &door]);
+    site.log(&invite, &["append", "orders"], "a\n", 0);
+    let mut follower =
+        Running::start(&["log", "tail", "orders", "-f", "--to", &door, "--dir", &site.path("desk")]);
+    assert_eq!(follower.event("record")["data"], "a");
+    drop(one);
+    let (_one, invite) = site.keeper("one", &["--join", &door]);
+    site.log(&invite, &["append", "orders"], "b\n", 0);
+    assert_eq!(follower.event("record")["data"], "b");
+}
+
+#[cfg(unix)]
+#[test]
+fn only_the_user_of_a_node_restores_its_log() {
+    let site = Site::new();
+    site.keeper("one", &[]).0.kill();
+    // That takes root.
+    if std::os::unix::fs::chown(site.path("one/boot"), Some(12_345), None).is_ok() {
+        assert_eq!(site.node("one", "keeps", &["--restore", "orders"]).ended(), Some(2));
+    }
+}
+
+#[test]
 fn records_that_the_leader_has_removed_are_read_from_an_archive() {
     let site = Site::new();
     std::fs::write(site.path("trims"), "[[log]]\nname = \"orders\"\nreplicas = 1\nkeep = 65536\n")
@@ -264,7 +296,7 @@ fn records_that_the_leader_has_removed_are_read_from_an_archive() {
         (node, invite)
     };
     let (one, invite) = start(&[]);
-    let (_archive, door) = site.keeper("two", &["--join", &invite]);
+    let (archive, door) = site.keeper("two", &["--join", &invite]);
     let folder = site.path("one/net-logs/orders");
     let (first, mut count) = (oldest_file(&folder), 0);
     while count < 3 || oldest_file(&folder) == first {
@@ -280,6 +312,35 @@ fn records_that_the_leader_has_removed_are_read_from_an_archive() {
     let told = site.log(&invite, &["tail", "orders", "--latest"], "", 0);
     let found = told.iter().filter_map(|line| line["data"].as_str()?.trim_end_matches('x').parse().ok());
     assert_eq!(Vec::<u32>::from_iter(found), Vec::from_iter(0..count));
+    archive.kill();
+    let told = site.log(&invite, &["tail", "orders"], "", 0);
+    assert!(told.iter().any(|line| line["event"] == "doubt" && line["why"] == "absent"));
+}
+
+/// Its output and its errors go to a socket that takes nothing more.
+#[cfg(unix)]
+#[test]
+fn a_node_serves_and_ends_though_nobody_reads_what_it_says() {
+    use std::io::Write;
+
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    let (mut full, _reader) = std::os::unix::net::UnixStream::pair().expect("sockets");
+    full.set_nonblocking(true).expect("a socket");
+    while full.write(&[0; 64]).is_ok() {}
+    full.set_nonblocking(false).expect("a socket");
+    let full = || std::os::fd::OwnedFd::from(full.try_clone().expect("a handle"));
+    let (dir, config) = (site.path("two"), site.path("keeps"));
+    let mut two =
+        net(&["node", "--dir", &dir, "--name", "two", "--bind", "127.0.0.1:0", "--config", &config]);
+    let mut two = two.args(["--join", &invite]).stdout(full()).stderr(full()).spawn().expect("it starts");
+    until("it is a member", || {
+        site.log(&invite, &["status", "orders"], "", 0).iter().any(|it| has_all(it, "two")).then_some(())
+    });
+    std::fs::rename(site.path("two/net-logs"), site.path("moved")).expect("it is there");
+    site.log(&invite, &["append", "orders"], "a\n", 0);
+    assert_eq!(until("it ends", || two.try_wait().expect("a process")).code(), Some(1));
+    drop(one);
 }
 
 #[test]
