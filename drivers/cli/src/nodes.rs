@@ -47,7 +47,7 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     if recovered.is_some() || !restored.is_empty() {
         let outcome = match recovered {
             Some(kept) => log::recover(&mesh, kept, output).await,
-            None => log::restore(&mesh, &restored, output).await,
+            None => log::restore(&mesh, &restored, config, output).await,
         };
         mesh.shutdown_within(visit::GOODBYE).await;
         return outcome;

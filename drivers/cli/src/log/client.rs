@@ -29,6 +29,8 @@ pub struct Client {
     archive: Option<(EntityId, u64)>,
     /// Members that may have such records, and of which it has said that they do not answer.
     absent: BTreeSet<EntityId>,
+    /// It has said that there is no leader, and has not read at a member with one since.
+    is_leaderless: bool,
     output: Output,
 }
 
@@ -58,22 +60,35 @@ impl Client {
         let (answers, mut number) = (survey(mesh, name).await?, None);
         is_one(&answers)?;
         let member = Member::best(mesh, name, &answers, &mut number).await?;
-        let (node, has_leader, absent) = (member.node, member.has_leader, BTreeSet::new());
-        let client =
-            Self { mesh: mesh.clone(), name: name.into(), number, member, archive: None, absent, output };
+        let (node, absent) = (member.node, BTreeSet::new());
+        let mut client = Self {
+            mesh: mesh.clone(),
+            name: name.into(),
+            number,
+            member,
+            archive: None,
+            absent,
+            is_leaderless: false,
+            output,
+        };
         if let Some(status) = answers.get(&node).filter(|it| it.log.is_some()) {
             if answers.iter().any(|(node, other)| is_stranger(status, *node, other)) {
                 client.doubt("stranger", node, "Another log has this name, too. This is the one of");
             }
-            if !has_leader {
-                client.doubt(
-                    "leaderless",
-                    node,
-                    "The log has no leader, so confirmed records may be missing at",
-                );
-            }
+            client.miss_leader();
         }
         Ok(client)
+    }
+
+    /// Says once that its member has no leader, if that is so.
+    fn miss_leader(&mut self) {
+        if !self.member.has_leader && !std::mem::replace(&mut self.is_leaderless, true) {
+            self.doubt(
+                "leaderless",
+                self.member.node,
+                "The log has no leader, so confirmed records may be missing at",
+            );
+        }
     }
 
     /// The `words` for people end before the name of the node.
@@ -180,8 +195,11 @@ impl Client {
             }
         };
         let Some(mut entries) = self.ask(read).await? else {
-            return self.move_on(Instant::now() + PATIENCE).await.map(|()| Vec::new());
+            self.move_on(Instant::now() + PATIENCE).await?;
+            self.miss_leader();
+            return Ok(Vec::new());
         };
+        self.is_leaderless &= !self.member.has_leader;
         self.archive = None;
         let Some(Entry::Lost { positions, why: Gone::Expired }) = entries.first() else {
             return Ok(up_to_expired(entries));

@@ -1,6 +1,7 @@
 //! The replicated logs that `net node` keeps by its configuration file.
 
 use std::future::pending;
+use std::pin::pin;
 
 use net_sdk::log::ReplicaFailure;
 use net_sdk::{LogError, Mesh, MeshEvent, ReplicatedLogBuilder};
@@ -14,13 +15,13 @@ use crate::output::{Output, printable};
 use crate::visit;
 
 /// Keeps these logs, and tells who leads them. Ends only if one of them fails: a voter that is none any more must not look well.
-pub async fn keep(mesh: &Mesh, logs: &[KeptLog], output: Output) -> Result<()> {
-    if logs.is_empty() {
-        return pending().await;
-    }
+pub async fn keep(mesh: &Mesh, logs: impl IntoIterator<Item = &KeptLog>, output: Output) -> Result<()> {
     let (mut events, mut all) = (mesh.events(), JoinSet::new());
     for log in logs {
         all.spawn(one(builder(mesh, log), log.name.clone(), output));
+    }
+    if all.is_empty() {
+        return pending().await;
     }
     loop {
         tokio::select! {
@@ -58,8 +59,8 @@ pub async fn recover(mesh: &Mesh, kept: &KeptLog, output: Output) -> Result<()> 
     Ok(())
 }
 
-/// `net node --restore`. All at once: one log may wait for a node that restores another.
-pub async fn restore(mesh: &Mesh, logs: &[&KeptLog], output: Output) -> Result<()> {
+/// `net node --restore`. All at once, and its other logs are kept meanwhile: a node that restores one of those may need this one's vote.
+pub async fn restore(mesh: &Mesh, logs: &[&KeptLog], config: &Config, output: Output) -> Result<()> {
     let mut all = JoinSet::new();
     for kept in logs {
         let (builder, name) = (builder(mesh, kept), kept.name.clone());
@@ -67,10 +68,17 @@ pub async fn restore(mesh: &Mesh, logs: &[&KeptLog], output: Output) -> Result<(
             builder.restore().await.map_err(failed)?.close().await;
             output.emit(&json!({"event": "restored", "log": name}));
             output.say(format!("The log {} is restored.", printable(&name)));
-            Ok(())
+            Ok::<_, Failure>(())
         });
     }
-    all.join_all().await.into_iter().collect::<Result<()>>()?;
+    let others = Vec::from_iter(config.log.iter().filter(|it| logs.iter().all(|kept| kept.name != it.name)));
+    let mut kept = pin!(keep(mesh, others, output));
+    while !all.is_empty() {
+        tokio::select! {
+            Some(restored) = all.join_next() => restored.map_err(Failure::failed)??,
+            ended = &mut kept => return ended,
+        }
+    }
     output.say("Start this node without --restore: it gets its vote back when it has caught up.");
     Ok(())
 }

@@ -22,7 +22,7 @@ const ELECTION: Duration = Duration::from_secs(10);
 /// Most nodes that are asked.
 const ASKED: usize = 64;
 /// What is left to do after a recovery.
-pub(super) const RECOVERED: &str = "Recovered. Move the log's folder away on all other nodes, also those that only read, and keep it until you have compared the records; \
+pub(super) const RECOVERED: &str = "Recovered. Stop all other nodes of the log, also those that only read, move its folder away there, and keep that until you have compared the records; \
     then `net log members` lets them vote. Programs have to open their channels and buses on the log again.";
 
 /// What is wanted, with nodes as they were named.

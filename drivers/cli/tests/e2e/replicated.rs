@@ -68,6 +68,7 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     let stale = told(&run(&[&["log", "tail"][..], &at[..]].concat()));
     assert!(stale.iter().any(|line| line["event"] == "doubt" && line["why"] == "leaderless"), "{stale:?}");
     log(&["tail", "orders", "--latest"], 9);
+    assert_eq!(follower.event("doubt")["why"], "leaderless");
     let status = log(&["recover", "orders", "--from", "one"], 0);
     assert_eq!((&status["leader"], status["members"].as_array().map(Vec::len)), (&ready["id"], Some(1)));
     assert_eq!(one.event("leader")["log"], "orders");
@@ -271,6 +272,37 @@ fn a_follower_waits_for_its_member_beside_a_copy_from_before_a_recovery() {
     let (_one, invite) = site.keeper("one", &["--join", &door]);
     site.log(&invite, &["append", "orders"], "b\n", 0);
     assert_eq!(follower.event("record")["data"], "b");
+}
+
+#[test]
+fn a_node_keeps_its_other_logs_while_it_restores_one() {
+    let site = Site::new();
+    let logs = ["orders", "notes"].map(|name| format!("[[log]]\nname = \"{name}\"\nreplicas = 1\n"));
+    std::fs::write(site.path("both"), logs.concat()).expect("a file");
+    let mut one = site.node("one", "both", &[]);
+    logs.iter().for_each(|_| _ = one.event("keeps"));
+    one.kill();
+    // That waits for a leader.
+    assert_eq!(site.node("one", "both", &["--restore", "orders"]).event("keeps")["log"], "notes");
+}
+
+#[cfg(unix)]
+#[test]
+fn an_appender_that_is_ended_says_how_far_it_came() {
+    use std::io::Write;
+
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    let (input, mut lines) = std::io::pipe().expect("a pipe");
+    let mut appender = net(&["log", "append", "orders", "--to", &invite, "--dir", &site.path("desk")]);
+    appender.stdin(input);
+    let mut appender = Running::of(appender);
+    writeln!(lines, "a").expect("it reads");
+    until("it is in the log", || (site.records(&invite) == ["a"]).then_some(()));
+    one.kill();
+    writeln!(lines, "b").expect("it reads");
+    assert!(std::process::Command::new("kill").arg(appender.id().to_string()).status().is_ok());
+    assert_eq!(appender.event("appended")["records"], 1);
 }
 
 #[cfg(unix)]
