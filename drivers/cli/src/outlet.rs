@@ -31,7 +31,9 @@ pub struct Outlet {
 enum Entry {
     Line(String),
     /// Dropped when all before it is written.
-    Mark(SyncSender<()>),
+    Mark {
+        _waiter: SyncSender<()>,
+    },
 }
 
 impl Outlet {
@@ -59,9 +61,8 @@ impl Outlet {
 
     fn empty(&self, entries: &Receiver<Entry>, is_json: bool) {
         for entry in entries {
-            match entry {
-                Entry::Line(line) => (self.write)(line.as_bytes()),
-                Entry::Mark(mark) => drop(mark),
+            if let Entry::Line(line) = &entry {
+                (self.write)(line.as_bytes());
             }
             if let count @ 1.. = self.left_out.swap(0, Ordering::Relaxed) {
                 let line = match is_json {
@@ -76,10 +77,11 @@ impl Outlet {
     }
 
     fn drain(&self) {
+        let Some(queue) = self.queue.get().cloned() else { return };
         let (mark, is_written) = sync_channel(0);
-        if self.queue.get().is_some_and(|queue| queue.try_send(Entry::Mark(mark)).is_ok()) {
-            _ = is_written.recv_timeout(LAST);
-        }
+        // The queue may be full, and stay so.
+        _ = std::thread::Builder::new().spawn(move || queue.send(Entry::Mark { _waiter: mark }));
+        _ = is_written.recv_timeout(LAST);
     }
 }
 
@@ -104,7 +106,7 @@ mod tests {
         (0..2 * LINES).for_each(|_| OUTLET.line("{}"));
         drop(is_stuck);
         let (mark, is_written) = sync_channel(0);
-        OUTLET.queue.get().unwrap().send(Entry::Mark(mark)).unwrap();
+        OUTLET.queue.get().unwrap().send(Entry::Mark { _waiter: mark }).unwrap();
         _ = is_written.recv();
         let text = String::from_utf8(READER.lock().unwrap().clone()).unwrap();
         let lines = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());

@@ -46,13 +46,22 @@ pub async fn run_replicated(name: &str, args: &LogAppend, config: &Config, outpu
 
 /// Sends the input, and counts the records that are confirmed.
 async fn send(log: &mut Client, is_whole: bool, done: &mut Done, count: &mut u64) -> Result<()> {
-    if is_whole {
-        done.last = log.append(&[input().await?]).await?;
-        *count = 1;
-        return Ok(());
+    let record = if is_whole { Some(input().await?) } else { None };
+    let end = End::new();
+    let work = async {
+        let Some(record) = record else { return send_lines(log, &end, done, count).await };
+        (done.last, *count) = (log.append(&[record]).await?, 1);
+        Ok(())
+    };
+    tokio::select! {
+        ended = work => ended,
+        () = end.over() => Err(Failure::new(Code::MayHaveRun, "it was ended before the next records were confirmed")),
     }
-    let (mut lines, end) = (lines::read(std::io::stdin()), End::new());
-    while let Some(some) = lines.next_until(&end).await {
+}
+
+async fn send_lines(log: &mut Client, end: &End, done: &mut Done, count: &mut u64) -> Result<()> {
+    let mut lines = lines::read(std::io::stdin());
+    while let Some(some) = lines.next_until(end).await {
         let mut records = Vec::new();
         for line in some? {
             match line {
@@ -64,10 +73,7 @@ async fn send(log: &mut Client, is_whole: bool, done: &mut Done, count: &mut u64
         // Only the last of them can be so long.
         let at_once = records.len() - usize::from(bytes > MAX_EVENT as usize);
         for part in records.chunks(at_once.max(1)) {
-            done.last = tokio::select! {
-                last = log.append(part) => last?,
-                () = end.over() => return Err(Failure::new(Code::MayHaveRun, "it was ended before the next records were confirmed")),
-            };
+            done.last = log.append(part).await?;
             *count += part.len() as u64;
         }
     }

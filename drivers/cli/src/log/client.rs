@@ -31,6 +31,8 @@ pub struct Client {
     absent: BTreeSet<EntityId>,
     /// It has said that there is no leader, and has not read at a member with one since.
     is_leaderless: bool,
+    /// While all members are stalled: until when it stays with them, though another log has a leader.
+    stalled_until: Option<Instant>,
     output: Output,
 }
 
@@ -69,6 +71,7 @@ impl Client {
             archive: None,
             absent,
             is_leaderless: false,
+            stalled_until: None,
             output,
         };
         if let Some(status) = answers.get(&node).filter(|it| it.log.is_some()) {
@@ -97,8 +100,17 @@ impl Client {
         self.output.note(format!("{words} {}.", visit::shown(&self.mesh, node)));
     }
 
-    /// Makes a call that can be repeated. After [`PATIENCE`] only another member that has a leader is still tried, once.
+    /// Makes a call that changes nothing.
     pub async fn ask<T, F>(&mut self, call: impl Fn(RemoteLog) -> F) -> Result<T>
+    where
+        F: Future<Output = std::result::Result<T, CallError>>,
+    {
+        self.repeat(call, false).await
+    }
+
+    /// After [`PATIENCE`] only another member that has a leader is still tried, once. If an attempt that `writes` may have run, that is
+    /// the error, whatever came then.
+    async fn repeat<T, F>(&mut self, call: impl Fn(RemoteLog) -> F, writes: bool) -> Result<T>
     where
         F: Future<Output = std::result::Result<T, CallError>>,
     {
@@ -109,13 +121,13 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            if error.ran() == Ran::Maybe {
+            if writes && error.ran() == Ran::Maybe {
                 unsure = Some(error.clone());
             }
             let node = self.member.node;
             let is_final = match error.cause() {
                 Cause::Refused(RemoteLog::STALLED, _) => false,
-                Cause::Refused(RemoteLog::ANOTHER, _) => return Err(refused(error)),
+                Cause::Refused(RemoteLog::ANOTHER, _) => true,
                 // The first time it may have been closing the log, or opening it.
                 Cause::Refused(..) => refuser.replace(node) == Some(node) && self.member.has_leader,
                 Cause::NotAllowed | Cause::NoGrant(..) | Cause::BadRequest(_) => true,
@@ -125,7 +137,7 @@ impl Client {
             if is_final || is_last {
                 return Err(failure());
             }
-            match self.move_on(until).await {
+            match self.move_on(until, until).await {
                 Err(why) => return Err(unsure.map_or(why, refused)),
                 Ok(()) => is_last = Instant::now() >= until,
             }
@@ -136,17 +148,17 @@ impl Client {
     }
 
     /// Turns to the member that knows most now, as soon as one answers. If that has another log, it may be one from before a recovery: so
-    /// it counts only with a leader, and when the members of this one have had their time.
-    async fn move_on(&mut self, until: Instant) -> Result<()> {
+    /// it counts only with a leader, and when the members of this one have been `awaited` until then.
+    async fn move_on(&mut self, awaited: Instant, until: Instant) -> Result<()> {
         loop {
             tokio::time::sleep(AGAIN).await;
-            let (is_late, mut number) = (Instant::now() >= until, self.number);
+            let (now, mut number) = (Instant::now(), self.number);
             let found = async {
                 let mut answers = survey(&self.mesh, &self.name).await?;
                 is_one(&answers)?;
                 answers.retain(|node, it| {
                     let is_own = self.number.is_none_or(|number| it.log == Some(number));
-                    is_own || it.leader.is_some() && (is_late || *node == self.member.node)
+                    is_own || it.leader.is_some() && (now >= awaited || *node == self.member.node)
                 });
                 Member::best(&self.mesh, &self.name, &answers, &mut number).await
             };
@@ -155,7 +167,7 @@ impl Client {
                     (self.member, self.number) = (member, number);
                     return Ok(());
                 }
-                Err(why) if why.code == Code::Partial || is_late => return Err(why),
+                Err(why) if why.code == Code::Partial || now >= until => return Err(why),
                 Err(_) => {}
             }
         }
@@ -171,7 +183,7 @@ impl Client {
     pub async fn append<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<u64> {
         let name = self.ask(|log| log.append_name().into_future()).await;
         let name = name.map_err(|why| no_majority(why, "what was still to be appended was not sent"))?;
-        self.ask(|log| log.append_once(name, records).into_future()).await
+        self.repeat(|log| log.append_once(name, records).into_future(), true).await
     }
 
     /// As [`RemoteLog::read`]. Records are only [expired](Gone::Expired) if no member in reach has them. Who `waits` gets none while all
@@ -195,11 +207,14 @@ impl Client {
             }
         };
         let Some(mut entries) = self.ask(read).await? else {
-            self.move_on(Instant::now() + PATIENCE).await?;
+            let until = Instant::now() + PATIENCE;
+            let awaited = *self.stalled_until.get_or_insert(until);
+            self.move_on(awaited, until).await?;
             self.miss_leader();
             return Ok(Vec::new());
         };
         self.is_leaderless &= !self.member.has_leader;
+        self.stalled_until = None;
         self.archive = None;
         let Some(Entry::Lost { positions, why: Gone::Expired }) = entries.first() else {
             return Ok(up_to_expired(entries));

@@ -258,15 +258,20 @@ fn a_follower_waits_for_its_member_beside_a_copy_from_before_a_recovery() {
     let site = Site::new();
     let (one, invite) = site.keeper("one", &[]);
     let (_old, door) = site.keeper("two", &["--join", &invite]);
+    let follow =
+        || Running::start(&["log", "tail", "orders", "-f", "--to", &door, "--dir", &site.path("desk")]);
+    let mut left_behind = follow();
+    site.log(&invite, &["append", "orders"], "a\n", 0);
+    left_behind.event("record");
     one.kill();
+    left_behind.event("doubt");
     until("it is recovered", || {
         let code = site.node("one", "keeps", &["--join", &door, "--recover", "orders"]).ended();
         (code == Some(0)).then_some(())
     });
-    let (one, invite) = site.keeper("one", &["--join", &door]);
-    site.log(&invite, &["append", "orders"], "a\n", 0);
-    let mut follower =
-        Running::start(&["log", "tail", "orders", "-f", "--to", &door, "--dir", &site.path("desk")]);
+    let (one, _) = site.keeper("one", &["--join", &door]);
+    assert_eq!(left_behind.ended(), Some(5), "it does not stay with the old copy");
+    let mut follower = follow();
     assert_eq!(follower.event("record")["data"], "a");
     drop(one);
     let (_one, invite) = site.keeper("one", &["--join", &door]);
