@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::output::several;
-
 /// So many lines wait to be written. Further ones are counted.
 const LINES: usize = 4_096;
 /// So long those get when the program ends.
@@ -68,7 +66,7 @@ impl Outlet {
                 let line = match is_json {
                     true => format!("{}\n", json!({"event": "left_out", "lines": count})),
                     false => {
-                        format!("net: {} left out, as nobody read them in time\n", several(count, "line"))
+                        format!("net: lines that were left out, as nobody read them in time: {count}\n")
                     }
                 };
                 (self.write)(line.as_bytes());
